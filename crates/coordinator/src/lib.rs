@@ -104,7 +104,7 @@ pub use work::faults::WorkerFaults;
 pub use work::item::{WorkItemId, WorkKind};
 pub use work::job::{Job, JobKind};
 pub use work::leadership::ShardLeadership;
-pub use work::policy::{Policy, PolicySettings};
+pub use work::policy::{POOL_KIND, POOL_WORKER_KIND, Policy, PolicySettings};
 pub use work::progress::WorkerProgress;
 pub use work::row::{Assignment, UnassignedWork};
 pub use work::state::WorkState;

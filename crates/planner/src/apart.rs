@@ -30,7 +30,7 @@ pub(crate) fn choose_worker(
     }
 
     let mut candidates = context.eligible_workers(work);
-    let (kind, live) = (work.kind(), &context.pool.live);
+    let (kind, live) = (work.kind(), &context.workers.live);
     if candidates
         .iter()
         .any(|index| is_worth_waiting_for(&live[*index], kind))

@@ -48,7 +48,7 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
         state.search.must_repeat = true;
     }
     let ranges = KINDS.into_iter().filter_map(|kind| {
-        let (least, most) = context.pool.utilization_range(kind)?;
+        let (least, most) = context.workers.utilization_range(kind)?;
         let may_improve = kind.is_channel() || is_unbalanced(most, least);
         (may_improve && context.has_budget(kind) && !context.placed_kinds.contains(&kind))
             .then_some((kind, (least, most)))
@@ -77,7 +77,7 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
 
 fn hash_targets(context: &Context<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for (index, worker) in context.pool.live.iter().enumerate() {
+    for (index, worker) in context.workers.live.iter().enumerate() {
         let admits = KINDS.map(|kind| worker.accepts(kind) && worker.admits_move(kind, context.now));
         if admits.contains(&true) {
             (worker.id, admits, context.group(index)).hash(&mut hasher);
@@ -85,9 +85,9 @@ fn hash_targets(context: &Context<'_>) -> u64 {
     }
     // An item becomes movable when it has loaded, and when its run has lasted.
     let is_loading = |worker: &LiveWorker| worker.accepts(WorkKind::DataChannel) && worker.pending() > 0;
-    context.pool.live.iter().any(is_loading).hash(&mut hasher);
+    context.workers.live.iter().any(is_loading).hash(&mut hasher);
     context.image.next_review_at().is_some().hash(&mut hasher);
-    context.pool.worst_crashes.is_some().hash(&mut hasher);
+    context.workers.worst_crashes.is_some().hash(&mut hasher);
     hasher.finish()
 }
 
@@ -106,8 +106,8 @@ pub(crate) fn better_worker(
     let split = context.replica_split_for(work);
     let channel_workers = context.channel_workers(work).to_vec();
     let channels_on = |worker| channel_workers.iter().filter(|index| **index == worker).count();
-    context.pool.sort_by_load(kind);
-    let live = &context.pool.live;
+    context.workers.sort_by_load(kind);
+    let live = &context.workers.live;
     let (before, after) = (
         live[from].utilization(kind),
         live[from].utilization_without(kind, state.weight),
@@ -115,7 +115,7 @@ pub(crate) fn better_worker(
     let is_lighter = |to: usize| is_unbalanced(before, live[to].utilization(kind));
     let is_crowded = channels_on(from) > 1;
     let mut candidates = context
-        .pool
+        .workers
         .by_load(kind)
         .take_while(|to| is_crowded || is_lighter(*to));
     candidates.find(|&to| {
@@ -136,11 +136,11 @@ pub(crate) fn better_worker(
 /// Continues the search in one kind. Workers take turns, so that those whose work cannot move hide no others.
 /// Returns whether the search is complete.
 fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) -> bool {
-    context.pool.sort_by_load(kind);
+    context.workers.sort_by_load(kind);
     let mut least_in_group = BTreeMap::new();
     let mut sources = Vec::new();
-    for index in context.pool.by_load(kind) {
-        let (worker, group) = (&context.pool.live[index], context.group(index));
+    for index in context.workers.by_load(kind) {
+        let (worker, group) = (&context.workers.live[index], context.group(index));
         let utilization = worker.utilization(kind);
         if worker.admits_move(kind, context.now) {
             least_in_group.entry(group).or_insert(utilization);
@@ -189,7 +189,7 @@ fn next_batch(
 ) -> Vec<Assignment> {
     let (image, worker, max) = (
         context.image,
-        context.pool.live[from].id,
+        context.workers.live[from].id,
         context.limits.balance_scan_max,
     );
     let scan = state.search.scans.entry((kind, worker)).or_default();
@@ -213,8 +213,8 @@ pub(crate) fn is_failing(state: &WorkState) -> bool {
 }
 
 fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, batch: Vec<Assignment>) {
-    let worker = context.pool.live[from].id;
-    let epoch = context.pool.live[from].profile.epoch;
+    let worker = context.workers.live[from].id;
+    let epoch = context.workers.live[from].profile.epoch;
     // A move would throw away the load of an exclusive item.
     let loaded = batch
         .into_iter()
@@ -234,14 +234,15 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
             continue;
         };
         state.search.must_repeat = true;
-        let target = context.pool.live[to].id;
+        let target = context.workers.live[to].id;
         let arriving = state
             .active_moves
             .values()
             .filter(|moving| moving.to == target)
             .count();
         // A prepared move stays in flight during its load, so only the budget limits those.
-        let has_room = arriving < context.limits.moves_per_worker || context.pool.live[to].profile.prepares;
+        let has_room =
+            arriving < context.limits.moves_per_worker || context.workers.live[to].profile.prepares;
         if has_room && can_start_move(context, state) {
             context.start_move(state, work, worker, to, work_state.weight);
             left -= 1;

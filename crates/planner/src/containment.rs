@@ -30,7 +30,7 @@ pub(crate) fn choose_worker(
     let (survivors, newer): (Vec<_>, Vec<_>) = context
         .eligible_workers(work)
         .into_iter()
-        .partition(|index| is_contained && is_survivor(&context.pool.live[*index], crashes));
+        .partition(|index| is_contained && is_survivor(&context.workers.live[*index], crashes));
 
     // One worker that keeps restarting explains these crashes, and it must not get the item back.
     if !crashes.has_spread && !survivors.is_empty() {
@@ -55,7 +55,7 @@ fn is_survivor(worker: &LiveWorker, crashes: &Crashes) -> bool {
 
 /// Taking turns spreads the items of one crash, so that the good ones get away from its cause.
 fn least_busy(context: &Context<'_>, work: WorkItemId, candidates: &[usize]) -> Option<usize> {
-    let (kind, live) = (work.kind(), &context.pool.live);
+    let (kind, live) = (work.kind(), &context.workers.live);
     let usable = candidates.iter().copied().filter(|index| {
         let worker = &live[*index];
         worker.has_free_slot(kind) && !worker.cannot_load(kind) && !worker.is_sick(kind)
@@ -66,7 +66,7 @@ fn least_busy(context: &Context<'_>, work: WorkItemId, candidates: &[usize]) -> 
 /// Whether the policy would set the item aside if its count were the single highest. Such items use all workers,
 /// because their counts differ only once they have run in different places.
 pub(crate) fn is_tied(context: &Context<'_>, item: &WorkState) -> bool {
-    let limit = context.pool.policy.set_aside_after_crashes;
+    let limit = context.workers.policy.set_aside_after_crashes;
     limit.is_some_and(|limit| u64::from(item.run_crashes()) >= limit)
 }
 
@@ -90,8 +90,9 @@ pub(crate) fn allows_move(
     from: usize,
     to: usize,
 ) -> bool {
-    let (source, target) = (&context.pool.live[from], &context.pool.live[to]);
-    let needs_standby = item.crashes.is_some() && context.pool.policy.standbys > 0 && target.profile.prepares;
+    let (source, target) = (&context.workers.live[from], &context.workers.live[to]);
+    let needs_standby =
+        item.crashes.is_some() && context.workers.policy.standbys > 0 && target.profile.prepares;
     if needs_standby
         && !item
             .copies
@@ -104,11 +105,11 @@ pub(crate) fn allows_move(
         return spares_survivors(item, target);
     }
     // The restarted workers are always the emptiest, so balancing would feed them every good item in time.
-    let worst = context.pool.worst_crashes.as_ref();
+    let worst = context.workers.worst_crashes.as_ref();
     let enters_crashes = worst.is_some_and(|(kind, crashes)| {
         *kind == work.kind() && is_survivor(source, crashes) && !is_survivor(target, crashes)
     });
-    !enters_crashes || context.pool.is_lopsided
+    !enters_crashes || context.workers.is_lopsided
 }
 
 /// When survivors may get copies of an item that became ready at `ready_at`.

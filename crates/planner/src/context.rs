@@ -12,15 +12,15 @@ use quorate_types::LogTime;
 use crate::limits::Limits;
 use crate::replica_split::{Candidate, split_workers};
 use crate::state::{InFlightMove, PlannerState};
-use crate::workers::{LiveWorker, WorkerPool};
+use crate::workers::{LiveWorker, Workers};
 
-/// The state that the planner's rules share during one run. Workers are named by their index in `pool.live`.
+/// The state that the planner's rules share during one run. Workers are named by their index in `workers.live`.
 /// A replica here is a query replica: one served copy of a loaded collection.
 pub(crate) struct Context<'a> {
     pub(crate) image: &'a CoordinatorState,
     pub(crate) now: LogTime,
     pub(crate) limits: &'a Limits,
-    pub(crate) pool: WorkerPool,
+    pub(crate) workers: Workers,
     pub(crate) moves: Vec<WorkMove>,
     /// The commands about single items, other than moves.
     pub(crate) commands: Vec<WorkCommand>,
@@ -70,19 +70,23 @@ impl<'a> Context<'a> {
         state
             .probes
             .advance(now, |session| image.session(session).is_some());
-        let pool = WorkerPool::new(image, now, state);
+        let workers = Workers::new(image, now, state);
         let group = |worker: &LiveWorker| match worker.kind {
             WorkerKind::QueryNode => image.resource_group_of(worker.id).unwrap_or_default(),
             _ => String::new(),
         };
         let has_several_groups = image.resource_groups().nth(1).is_some();
-        let grouped = if has_several_groups { &pool.live[..] } else { &[] };
+        let grouped = if has_several_groups {
+            &workers.live[..]
+        } else {
+            &[]
+        };
         let groups = grouped.iter().map(group).collect();
         Self {
             image,
             now,
             limits,
-            pool,
+            workers,
             moves: Vec::new(),
             commands: Vec::new(),
             must_run_again: false,
@@ -109,17 +113,17 @@ impl<'a> Context<'a> {
 
     pub(crate) fn assign(&mut self, work: WorkItemId, from: Option<WorkerId>, to: usize, weight: u64) {
         let kind = work.kind();
-        let before = from.and_then(|from| self.pool.index_of(from));
-        self.pool.add_load(to, kind, weight);
+        let before = from.and_then(|from| self.workers.index_of(from));
+        self.workers.add_load(to, kind, weight);
         if let Some(before) = before {
-            self.pool.remove_load(before, kind, weight);
+            self.workers.remove_load(before, kind, weight);
         }
         if let Some(channel_workers) = self.channel_workers.get_mut(&channel_group_key(work)) {
             let position = channel_workers.iter().position(|index| Some(*index) == before);
             position.map(|position| channel_workers.swap_remove(position));
             channel_workers.push(to);
         }
-        let to = self.pool.live[to].id;
+        let to = self.workers.live[to].id;
         self.moves.push(WorkMove { work, from, to });
     }
 
@@ -134,21 +138,21 @@ impl<'a> Context<'a> {
         weight: u64,
     ) {
         if self.would_stop(work, from) {
-            let session = self.pool.live[to].profile.session;
+            let session = self.workers.live[to].profile.session;
             if self.needs_probe(work, to) && !state.probes.confirm(session, self.now) {
                 return;
             }
-            self.pool.move_budget = self.pool.move_budget.saturating_sub(1);
+            self.workers.move_budget = self.workers.move_budget.saturating_sub(1);
         }
-        self.pool.live[to].arriving += 1;
+        self.workers.live[to].arriving += 1;
         self.assign(work, Some(from), to, weight);
-        let to = self.pool.live[to].id;
+        let to = self.workers.live[to].id;
         state.active_moves.insert(work, InFlightMove { from, to, weight });
     }
 
     /// Whether the owner could be stopped without a new report of the target. Only workers that prepare get probes.
     fn needs_probe(&self, work: WorkItemId, to: usize) -> bool {
-        let target = &self.pool.live[to];
+        let target = &self.workers.live[to];
         target.profile.prepares
             && self
                 .image
@@ -160,14 +164,14 @@ impl<'a> Context<'a> {
     pub(crate) fn would_stop(&self, work: WorkItemId, from: WorkerId) -> bool {
         work.kind().is_exclusive()
             && self
-                .pool
+                .workers
                 .index_of(from)
                 .zip(self.image.assignment(from, work))
-                .is_some_and(|(index, run)| run.is_served(self.pool.live[index].profile.epoch))
+                .is_some_and(|(index, run)| run.is_served(self.workers.live[index].profile.epoch))
     }
 
     pub(crate) fn has_budget(&self, kind: WorkKind) -> bool {
-        !kind.is_exclusive() || self.pool.move_budget > 0
+        !kind.is_exclusive() || self.workers.move_budget > 0
     }
 
     pub(crate) fn replica_split(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {
@@ -211,7 +215,7 @@ impl<'a> Context<'a> {
         }
         self.split_count += 1;
         let serving = self.served_replicas(collection);
-        let mut memberships = vec![ReplicaMembership::default(); self.pool.live.len()];
+        let mut memberships = vec![ReplicaMembership::default(); self.workers.live.len()];
         let mut groups: BTreeMap<&str, Vec<QueryReplicaId>> = BTreeMap::new();
         for QueryReplica { id, resource_group } in &replicas {
             groups.entry(resource_group).or_default().push(*id);
@@ -242,7 +246,7 @@ impl<'a> Context<'a> {
             return Vec::new();
         }
         let served_in = |group: &str| -> Vec<_> {
-            let nodes = self.pool.live.iter().enumerate().filter(|(index, worker)| {
+            let nodes = self.workers.live.iter().enumerate().filter(|(index, worker)| {
                 worker.accepts(WorkKind::QuerySegment)
                     && !worker.keeps_failing()
                     && self.is_in_group(*index, group)
@@ -278,7 +282,7 @@ impl<'a> Context<'a> {
         serving: &BTreeMap<WorkerId, QueryReplicaId>,
         memberships: &mut [ReplicaMembership],
     ) {
-        let live = self.pool.live.iter().enumerate();
+        let live = self.workers.live.iter().enumerate();
         let query_nodes = live.filter(|(_, worker)| worker.kind == WorkerKind::QueryNode && !worker.draining);
         let in_group: Vec<_> = query_nodes
             .filter(|(index, _)| self.is_in_group(*index, group))
@@ -311,7 +315,7 @@ impl<'a> Context<'a> {
     /// Returns the replica of a collection that each worker serves. Scans the assignments of a small
     /// collection; for a large one, looks up each worker instead.
     pub(crate) fn served_replicas(&self, collection: CollectionId) -> BTreeMap<WorkerId, QueryReplicaId> {
-        let live = &self.pool.live;
+        let live = &self.workers.live;
         let scan_max = 2 * live.len();
         let kinds = [WorkKind::QueryChannel, WorkKind::QuerySegment];
         let works = kinds
@@ -339,13 +343,13 @@ impl<'a> Context<'a> {
             return &[];
         }
         let key = channel_group_key(work);
-        let (image, pool) = (self.image, &self.pool);
+        let (image, workers) = (self.image, &self.workers);
         self.channel_workers.entry(key).or_insert_with(|| {
             let (kind, collection, scope) = key;
             image
                 .work_items_of_scope(kind, collection, scope)
                 .map(|(_, work_state)| work_state.next.or(work_state.holder))
-                .filter_map(|worker| pool.index_of(worker?))
+                .filter_map(|worker| workers.index_of(worker?))
                 .collect()
         })
     }

@@ -35,14 +35,14 @@ pub(crate) fn deadline_ms(
     index: usize,
     pending: &[Assignment],
 ) -> u64 {
-    let usual_ms = usual_ms(context, &context.pool.live[index]);
+    let usual_ms = usual_ms(context, &context.workers.live[index]);
     let (mut size_ms, mut longest_ms) = (0_u64, None);
     for run in pending.iter().take(CONCURRENT_ITEMS) {
         let Some(item) = context.image.work_state(run.work) else {
             continue;
         };
         let (kind, split) = (run.work.kind(), context.replica_split_for(run.work));
-        let worker = &context.pool.live[index];
+        let worker = &context.workers.live[index];
         let attempt = Attempt {
             context,
             worker,
@@ -155,7 +155,7 @@ impl Attempt<'_> {
     }
 
     fn alternative(&self, split: &ReplicaSplit) -> Alternative {
-        let mut peers = self.context.pool.live.iter().enumerate();
+        let mut peers = self.context.workers.live.iter().enumerate();
         let has_better_place = peers.any(|(index, peer)| {
             self.is_better_place(peer) && self.context.why_ineligible(index, self.run.work, split).is_none()
         });
@@ -196,7 +196,7 @@ impl Attempt<'_> {
         let has_loaded_since = |peer: &LiveWorker| {
             peer.kind == self.worker.kind && peer.succeeded_at(self.kind) >= Some(self.run.ordered_at)
         };
-        has_begun && (self.kind.is_task() || !self.context.pool.live.iter().any(has_loaded_since))
+        has_begun && (self.kind.is_task() || !self.context.workers.live.iter().any(has_loaded_since))
     }
 
     /// The worker from which the item is moving here.
@@ -239,7 +239,11 @@ fn is_working_peer(peer: &LiveWorker, worker: &LiveWorker, now: LogTime) -> bool
 /// How long a success has recently taken on this worker or on its median peer, whichever is longer.
 pub(crate) fn usual_ms(context: &Context<'_>, worker: &LiveWorker) -> u64 {
     let slowest_ms = |worker: &LiveWorker| worker.progress.map_or(0, |progress| progress.slowest_ms);
-    let peers = context.pool.live.iter().filter(|peer| peer.kind == worker.kind);
+    let peers = context
+        .workers
+        .live
+        .iter()
+        .filter(|peer| peer.kind == worker.kind);
     let mut times: Vec<_> = peers.map(slowest_ms).filter(|ms| *ms > 0).collect();
     times.sort_unstable();
     let median = times.get(times.len().saturating_sub(1) / 2).copied();

@@ -11,8 +11,8 @@ use crate::state::{InFlightMove, PlannerState};
 
 pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
     let image = context.image;
-    for index in 0..context.pool.live.len() {
-        let worker = &context.pool.live[index];
+    for index in 0..context.workers.live.len() {
+        let worker = &context.workers.live[index];
         if !worker.draining {
             continue;
         }
@@ -38,15 +38,15 @@ fn review_move(
     let (from, to, weight) = (work_state.holder?, work_state.next?, work_state.weight);
     // An earlier leader may have started the move.
     state.active_moves.insert(work, InFlightMove { from, to, weight });
-    let (kind, target) = (work.kind(), context.pool.index_of(to)?);
-    if kind.is_exclusive() || context.pool.live[target].progress.is_none() {
+    let (kind, target) = (work.kind(), context.workers.index_of(to)?);
+    if kind.is_exclusive() || context.workers.live[target].progress.is_none() {
         return None;
     }
     let should_cancel = target == draining
-        || (context.pool.live[target].is_last_resort(kind)
+        || (context.workers.live[target].is_last_resort(kind)
             && context
                 .choose_target(work, &work_state, draining)
-                .is_some_and(|other| context.pool.live[other].is_proven(kind)));
+                .is_some_and(|other| context.workers.live[other].is_proven(kind)));
     if should_cancel {
         context.cancelled_moves.push(WorkMove {
             work,

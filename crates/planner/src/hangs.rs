@@ -25,7 +25,7 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
     let started_at = *state.started_at.get_or_insert(now);
     state.hang_check_at.retain(|_, at| *at > now);
     let was_short_since = std::mem::take(&mut state.short_since);
-    for worker in &context.pool.live {
+    for worker in &context.workers.live {
         if (1..=CONCURRENT_ITEMS as u64).contains(&worker.pending()) {
             let since = was_short_since.get(&worker.id).unwrap_or(&now);
             state.short_since.insert(worker.id, *since);
@@ -39,8 +39,8 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
             .is_some_and(|assignment| assignment.release)
     });
     let (mut commands, mut checks) = (Vec::new(), 0);
-    for index in 0..context.pool.live.len() {
-        let worker = &context.pool.live[index];
+    for index in 0..context.workers.live.len() {
+        let worker = &context.workers.live[index];
         let short_ms = state
             .short_since
             .get(&worker.id)
@@ -69,7 +69,7 @@ fn check(
     index: usize,
     started_at: LogTime,
 ) -> Vec<CoordinatorCommand> {
-    let (image, now, worker) = (context.image, context.now, context.pool.live[index].clone());
+    let (image, now, worker) = (context.image, context.now, context.workers.live[index].clone());
     let epoch = worker.profile.epoch;
     let mut pending: Vec<_> = image
         .assignments(worker.id)
@@ -139,8 +139,8 @@ fn apply_reports(context: &mut Context<'_>, state: &mut PlannerState) {
     let (now, new_reports) = (context.now, std::mem::take(&mut state.new_reports));
     state
         .reported
-        .retain(|id, _| context.pool.index_of(*id).is_some());
-    for worker in &mut context.pool.live {
+        .retain(|id, _| context.workers.index_of(*id).is_some());
+    for worker in &mut context.workers.live {
         let waited_ms = worker.progress.map_or(0, |progress| waited_ms(progress, now));
         // The worker may have reported progress to the previous leader.
         let is_inherited = state.started_at.is_none() && waited_ms > 0;
@@ -169,7 +169,7 @@ fn fence(
     index: usize,
     pending: &[Assignment],
 ) -> Option<CoordinatorCommand> {
-    let worker = &context.pool.live[index].clone();
+    let worker = &context.workers.live[index].clone();
     let first = pending
         .iter()
         .find(|assignment| is_exclusive_release(assignment))?;

@@ -18,7 +18,7 @@ pub(crate) fn reclaim_from_lost_workers(context: &mut Context<'_>) -> Vec<Coordi
         let commands = remaining.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;
         std::iter::repeat_n(WorkCommand::Reclaim { worker }, commands)
     };
-    let mut reclaims = context.pool.lost.iter().flat_map(commands);
+    let mut reclaims = context.workers.lost.iter().flat_map(commands);
     let batch = reclaims
         .by_ref()
         .take(context.limits.reclaims_per_plan)
@@ -31,7 +31,7 @@ pub(crate) fn reclaim_from_lost_workers(context: &mut Context<'_>) -> Vec<Coordi
 
 /// Has the state machine forget failures once a run has lasted.
 pub(crate) fn review(context: &mut Context<'_>) -> Option<CoordinatorCommand> {
-    let trials = context.pool.live.iter().flat_map(|worker| &worker.trials);
+    let trials = context.workers.live.iter().flat_map(|worker| &worker.trials);
     let due = trials
         .map(|(_, at)| *at)
         .chain(context.image.next_review_at())

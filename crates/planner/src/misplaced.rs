@@ -32,7 +32,7 @@ pub(crate) fn misplacement(
     serves: QueryReplicaId,
 ) -> Option<Misplacement> {
     match &*context.replica_split(collection) {
-        _ if context.pool.live[index].draining => None,
+        _ if context.workers.live[index].draining => None,
         ReplicaSplit::Single(Some(group)) if !context.is_in_group(index, group) => {
             Some(Misplacement::InOtherGroup)
         }
@@ -43,7 +43,7 @@ pub(crate) fn misplacement(
                 return Some(Misplacement::InOtherGroup);
             }
             let wanted = members[index].replica;
-            let has_node = members.iter().zip(&context.pool.live).any(|(member, worker)| {
+            let has_node = members.iter().zip(&context.workers.live).any(|(member, worker)| {
                 member.replica == wanted && member.serves.or(wanted) == wanted && !worker.keeps_failing()
             });
             Some(if has_node {
@@ -93,7 +93,7 @@ fn scan(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CollectionId
 fn relocate_in(context: &mut Context<'_>, state: &mut PlannerState, collection: CollectionId) -> bool {
     let (image, now, mut found) = (context.image, context.now, false);
     for (worker, replica) in context.served_replicas(collection) {
-        let Some(index) = context.pool.index_of(worker) else {
+        let Some(index) = context.workers.index_of(worker) else {
             continue;
         };
         let why = match misplacement(context, index, collection, replica) {

@@ -52,8 +52,8 @@ pub(crate) fn move_away(
     if !can_start_move(context, state) {
         return;
     }
-    let (worker, mut unplaceable) = (context.pool.live[from].id, None);
-    let epoch = context.pool.live[from].profile.epoch;
+    let (worker, mut unplaceable) = (context.workers.live[from].id, None);
+    let epoch = context.workers.live[from].profile.epoch;
     let affordable = assignments
         .take(SCAN_MAX)
         .filter(|run| context.has_budget(run.work.kind()) || !run.is_served(epoch));

@@ -109,7 +109,7 @@ pub(crate) fn choose(
 }
 
 fn can_any_worker_take(context: &Context<'_>, kind: WorkKind) -> bool {
-    context.pool.by_load(kind).next().is_some()
+    context.workers.by_load(kind).next().is_some()
 }
 
 #[cfg(test)]

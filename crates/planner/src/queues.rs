@@ -21,11 +21,11 @@ pub(crate) fn share(context: &mut Context<'_>, state: &mut PlannerState) {
     if context.now < state.queues_at || context.image.balance().paused {
         return;
     }
-    let sources = (0..context.pool.live.len()).filter(|index| context.pool.live[*index].accepts(KIND));
-    let Some(from) = sources.max_by_key(|index| context.pool.live[*index].pending()) else {
+    let sources = (0..context.workers.live.len()).filter(|index| context.workers.live[*index].accepts(KIND));
+    let Some(from) = sources.max_by_key(|index| context.workers.live[*index].pending()) else {
         return;
     };
-    let source = context.pool.live[from].clone();
+    let source = context.workers.live[from].clone();
     if source.pending() <= SHORT_QUEUE || target(context, from, source.pending(), 1).is_none() {
         return;
     }
@@ -60,7 +60,7 @@ pub(crate) fn share(context: &mut Context<'_>, state: &mut PlannerState) {
             && !item.is_throttled()
             && item.stays_until <= context.now
             && let Some(to) = target(context, from, left, item.weight)
-            && spares_survivors(&item, &context.pool.live[to])
+            && spares_survivors(&item, &context.workers.live[to])
             && context.can_add_move()
         {
             context.start_move(state, work, source.id, to, item.weight);
@@ -70,11 +70,11 @@ pub(crate) fn share(context: &mut Context<'_>, state: &mut PlannerState) {
 }
 
 fn target(context: &mut Context<'_>, from: usize, queued: u64, weight: u64) -> Option<usize> {
-    context.pool.sort_by_load(KIND);
-    let (live, source) = (&context.pool.live, &context.pool.live[from]);
+    context.workers.sort_by_load(KIND);
+    let (live, source) = (&context.workers.live, &context.workers.live[from]);
     let is_lighter =
         |to: &usize| live[*to].utilization_with(KIND, weight) <= source.utilization_without(KIND, weight);
-    context.pool.by_load(KIND).take_while(is_lighter).find(|to| {
+    context.workers.by_load(KIND).take_while(is_lighter).find(|to| {
         let worker = &live[*to];
         let has_worked = worker.working_ms(context.now) > 0;
         worker.pending()

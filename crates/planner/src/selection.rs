@@ -53,8 +53,8 @@ impl Context<'_> {
     /// The workers that may take the item, whatever their health, least utilized first.
     pub(crate) fn eligible_workers(&mut self, work: WorkItemId) -> Vec<usize> {
         let split = self.replica_split_for(work);
-        self.pool.sort_by_load(work.kind());
-        let all = self.pool.by_load(work.kind());
+        self.workers.sort_by_load(work.kind());
+        let all = self.workers.by_load(work.kind());
         all.filter(|index| self.why_ineligible(*index, work, &split).is_none())
             .collect()
     }
@@ -62,8 +62,8 @@ impl Context<'_> {
     /// The worker whose copy of the item should be promoted, if any.
     pub(crate) fn choose_copy(&self, kind: WorkKind, state: &WorkState) -> Option<usize> {
         let usable = state.copies.iter().filter_map(|copy| {
-            let index = self.pool.index_of(copy.worker)?;
-            let worker = &self.pool.live[index];
+            let index = self.workers.index_of(copy.worker)?;
+            let worker = &self.workers.live[index];
             let is_doubtful = worker.cannot_load(kind) && (worker.is_sick(kind) || !copy.ready);
             let is_survivor = state
                 .crashes
@@ -92,10 +92,10 @@ impl Context<'_> {
         let (kind, now) = (work.kind(), self.now);
         let split = self.replica_split_for(work);
         let channel_workers = self.channel_workers(work).to_vec();
-        self.pool.sort_by_load(kind);
-        let live = &self.pool.live;
+        self.workers.sort_by_load(kind);
+        let live = &self.workers.live;
         let eligible = || {
-            self.pool
+            self.workers
                 .by_load(kind)
                 .filter(|index| self.why_ineligible(*index, work, &split).is_none())
         };
@@ -169,10 +169,10 @@ impl Context<'_> {
         let (kind, now) = (work.kind(), self.now);
         let split = self.replica_split_for(work);
         let channel_workers = self.channel_workers(work).to_vec();
-        self.pool.sort_by_load(kind);
-        let live = &self.pool.live;
+        self.workers.sort_by_load(kind);
+        let live = &self.workers.live;
         let mut best = None;
-        for index in self.pool.by_load(kind) {
+        for index in self.workers.by_load(kind) {
             let worker = &live[index];
             let is_blocked = !worker.admits_move(kind, now) && !worker.is_worth_waiting_for(kind, now);
             let is_candidate = index != from
@@ -200,7 +200,7 @@ impl Context<'_> {
     /// A target that has yet to prove itself, for an item whose holder is no longer eligible. It gets a few at a time.
     pub(crate) fn choose_unproven_target(&mut self, work: WorkItemId, state: &WorkState) -> Option<usize> {
         let index = self.choose_worker(work, state)?;
-        let (worker, now) = (&self.pool.live[index], self.now);
+        let (worker, now) = (&self.workers.live[index], self.now);
         let has_failed_move = state.failing_since.is_none() && worker.has_just_failed(state, now);
         let has_ready_trial = worker.trials.iter().any(|(kind, _)| *kind == work.kind());
         let is_working = worker
@@ -230,7 +230,7 @@ impl Context<'_> {
         work: WorkItemId,
         split: &ReplicaSplit,
     ) -> Option<Ineligible> {
-        let worker = &self.pool.live[index];
+        let worker = &self.workers.live[index];
         if worker.draining {
             return Some(Ineligible::Draining);
         }

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use quorate_coordinator::{
-    CoordinatorCommand, CopyAction, CopyChange, Fault, WorkCommand, WorkItemId, WorkKind, WorkState, WorkerId,
+    CoordinatorCommand, CopyAction, CopyChange, Fault, POOL_KIND, WorkCommand, WorkItemId, WorkState,
+    WorkerId,
 };
 use quorate_types::LogTime;
 
@@ -17,7 +18,6 @@ use crate::hash::hash;
 use crate::state::PlannerState;
 use crate::takeover;
 
-const KIND: WorkKind = WorkKind::DataChannel;
 /// One run reads at most so many items, and ranks about so many pairs of an item and a worker.
 const ITEMS_PER_RUN: usize = 256;
 const PAIRS_PER_RUN: usize = 16_384;
@@ -65,8 +65,8 @@ fn after(time: LogTime, ms: u64) -> LogTime {
 /// Must run before `hangs` takes the reports.
 pub(crate) fn note_progress(context: &Context<'_>, state: &mut PlannerState) {
     let advanced_at = &mut state.copies.advanced_at;
-    advanced_at.retain(|id, _| context.pool.index_of(*id).is_some());
-    for (id, items) in state.new_reports.iter().filter(|_| context.pool.has_copies) {
+    advanced_at.retain(|id, _| context.workers.index_of(*id).is_some());
+    for (id, items) in state.new_reports.iter().filter(|_| context.workers.has_copies) {
         let mut copies = items
             .iter()
             .filter_map(|work| context.image.work_state(*work)?.copy_on(*id));
@@ -77,17 +77,22 @@ pub(crate) fn note_progress(context: &Context<'_>, state: &mut PlannerState) {
 }
 
 pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> Option<CoordinatorCommand> {
-    if !context.pool.has_copies {
+    if !context.workers.has_copies {
         return None;
     }
     let (image, now) = (context.image, context.now);
-    let items: u64 = context.pool.live.iter().map(|worker| worker.count(KIND)).sum();
+    let items: u64 = context
+        .workers
+        .live
+        .iter()
+        .map(|worker| worker.count(POOL_KIND))
+        .sum();
     let earliest = after(state.copies.began_at, PASS_INTERVAL_MS + items / 10);
     if state.copies.after.is_none() && now < earliest {
         context.run_again_at(earliest);
         return None;
     }
-    let (hosts, standbys) = (hosts(context, state), image.policy(KIND).standbys as usize);
+    let (hosts, standbys) = (hosts(context, state), image.policy(POOL_KIND).standbys as usize);
     let scan = &mut state.copies;
     if scan.after.is_none() {
         let outcomes = Vec::from_iter(
@@ -111,7 +116,7 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
         changes: Vec::new(),
     };
     let mut replacements = Vec::new();
-    for (read, (work, mut item)) in (1..=batch).zip(image.work_items_after(KIND, scan.after.take())) {
+    for (read, (work, mut item)) in (1..=batch).zip(image.work_items_after(POOL_KIND, scan.after.take())) {
         pass.remove_unusable(work, &mut item);
         if takeover::deadline(context, state, work, &item).is_some_and(|at| pass.has_reached(at)) {
             replacements.extend(takeover::give_way(context, state, work, &item));
@@ -137,31 +142,35 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
 }
 
 fn hosts(context: &Context<'_>, state: &PlannerState) -> BTreeMap<WorkerId, Host> {
-    let base_ms = context.image.policy(KIND).load_deadline_ms;
+    let base_ms = context.image.policy(POOL_KIND).load_deadline_ms;
     let willing = context
-        .pool
+        .workers
         .live
         .iter()
-        .filter(|worker| worker.profile.prepares && worker.accepts(KIND));
+        .filter(|worker| worker.profile.prepares && worker.accepts(POOL_KIND));
     let hosts = willing.filter_map(|worker| {
         let stored = context.image.worker(worker.id)?;
-        let (runs, reported_at) = (stored.load(KIND).count, state.copies.advanced_at.get(&worker.id));
+        let (runs, reported_at) = (
+            stored.load(POOL_KIND).count,
+            state.copies.advanced_at.get(&worker.id),
+        );
         let usual_ms = if stored.preparing > 0 {
             usual_ms(context, worker)
         } else {
             0
         };
-        let rounds = worker.faults_in(KIND).map_or(0, |faults| faults.rounds);
+        let rounds = worker.faults_in(POOL_KIND).map_or(0, |faults| faults.rounds);
         let has_only_crashed = worker
-            .faults_in(KIND)
+            .faults_in(POOL_KIND)
             .is_none_or(|faults| faults.fault == Fault::Crashed);
         let host = Host {
             name: hash(&worker.profile.name),
             zone: hash(&worker.profile.zone),
-            capacity: worker.profile.capacity(KIND),
+            capacity: worker.profile.capacity(POOL_KIND),
             opened_at: worker.profile.opened_at,
-            cannot_load: worker.cannot_load(KIND) && !(has_only_crashed && stored.copies > stored.preparing),
-            is_unsteady: worker.is_last_resort(KIND)
+            cannot_load: worker.cannot_load(POOL_KIND)
+                && !(has_only_crashed && stored.copies > stored.preparing),
+            is_unsteady: worker.is_last_resort(POOL_KIND)
                 && context.now < after(worker.profile.opened_at, STEADY_MS),
             room: i64::try_from(worker.items_max).unwrap_or(i64::MAX) - (runs + stored.copies).cast_signed(),
             free_loads: LOADS_MAX
@@ -203,7 +212,7 @@ impl Pass<'_> {
                 let worker = self.context.image.worker(copy.worker);
                 worker.is_some_and(|worker| worker.disconnected && worker.session.is_some())
             };
-            let is_live = self.context.pool.index_of(copy.worker).is_some();
+            let is_live = self.context.workers.index_of(copy.worker).is_some();
             let action = match self.hosts.get(&copy.worker) {
                 None if may_return() => return true,
                 // The owner is already stopping for this copy, so it takes over even on a draining worker.
@@ -227,8 +236,8 @@ impl Pass<'_> {
     }
 
     fn place(&mut self, work: WorkItemId, item: &WorkState) -> Option<()> {
-        let Context { image, pool, .. } = self.context;
-        let owner = &pool.live[pool.index_of(item.holder?)?];
+        let Context { image, workers, .. } = self.context;
+        let owner = &workers.live[workers.index_of(item.holder?)?];
         let is_settled = item
             .copies
             .iter()

@@ -21,7 +21,7 @@ pub(crate) fn deadline(
     if item.promoted.is_none() || item.is_moving() || !item.copies.iter().any(|copy| copy.ready) {
         return None;
     }
-    let holder = &context.pool.live[context.pool.index_of(item.holder?)?];
+    let holder = &context.workers.live[context.workers.index_of(item.holder?)?];
     let run = context.image.assignment(holder.id, work)?;
     let would_know = holder.profile.reports_takeover && run.ordered_at >= state.started_at?;
     let has_reported = state
@@ -39,7 +39,7 @@ pub(crate) fn give_way(
     work: WorkItemId,
     item: &WorkState,
 ) -> Option<WorkMove> {
-    let target = &context.pool.live[context.choose_copy(work.kind(), item)?];
+    let target = &context.workers.live[context.choose_copy(work.kind(), item)?];
     let is_ready =
         item.copy_on(target.id)?.ready && state.probes.confirm(target.profile.session, context.now);
     is_ready.then_some(WorkMove {

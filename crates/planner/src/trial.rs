@@ -20,8 +20,8 @@ pub(crate) fn start_trials(context: &mut Context<'_>, state: &mut PlannerState) 
         return;
     }
     state.trials_at = LogTime(now.0.saturating_add(INTERVAL_MS));
-    for to in 0..context.pool.live.len() {
-        let worker = &context.pool.live[to];
+    for to in 0..context.workers.live.len() {
+        let worker = &context.workers.live[to];
         let due = worker.faults.iter().filter(|faults| {
             !faults.kind.is_exclusive() && !worker.draining && worker.admits_move(faults.kind, now)
         });
@@ -41,12 +41,12 @@ pub(crate) fn start_trials(context: &mut Context<'_>, state: &mut PlannerState) 
 
 fn start_trial(context: &mut Context<'_>, state: &mut PlannerState, to: usize, kind: WorkKind) -> bool {
     let (image, now) = (context.image, context.now);
-    context.pool.sort_by_load(kind);
-    let mut sources = Vec::from_iter(context.pool.by_load(kind).rev().filter(|from| *from != to));
+    context.workers.sort_by_load(kind);
+    let mut sources = Vec::from_iter(context.workers.by_load(kind).rev().filter(|from| *from != to));
     // A replica stays in another group while all nodes of its own are failing.
     sources.sort_by_key(|from| context.group(*from) != context.group(to));
     for from in sources {
-        let source = &context.pool.live[from];
+        let source = &context.workers.live[from];
         let (from, epoch) = (source.id, source.profile.epoch);
         let assignments = image.assignments_of_kind(from, kind, None).take(CANDIDATES_MAX);
         for (work, work_state) in movable(
@@ -56,7 +56,7 @@ fn start_trial(context: &mut Context<'_>, state: &mut PlannerState, to: usize, k
         ) {
             let split = context.replica_split_for(work);
             if work_state.stays_until <= now
-                && !context.pool.live[to].has_just_failed(&work_state, now)
+                && !context.workers.live[to].has_just_failed(&work_state, now)
                 && context.why_ineligible(to, work, &split).is_none()
             {
                 context.start_move(state, work, from, to, work_state.weight);

@@ -1,19 +1,17 @@
 //! Moves the items whose owners run an earlier payload, within the move budget. The target prepares the new one.
 
-use quorate_coordinator::{WorkCommand, WorkItemId, WorkKind};
+use quorate_coordinator::{POOL_KIND, WorkCommand, WorkItemId};
 
 use crate::containment::next_copy_at;
 use crate::context::Context;
 use crate::moves::{SCAN_MAX, can_start_move};
 use crate::state::PlannerState;
 
-const KIND: WorkKind = WorkKind::DataChannel;
-
 pub(crate) fn update(context: &mut Context<'_>, state: &mut PlannerState) {
     let (image, mut restarts) = (context.image, Vec::new());
     // The next run continues after a full batch, so that items with a bad payload hide no others.
     for (read, work) in (1..=SCAN_MAX).zip(image.outdated_work(state.update_cursor.take())) {
-        if !context.has_budget(KIND)
+        if !context.has_budget(POOL_KIND)
             || !can_start_move(context, state)
             || restarts.len() == context.limits.moves_per_command
         {
@@ -37,14 +35,17 @@ fn update_item(
 ) -> Option<()> {
     let item = context.image.work_state(work)?;
     let owner = item.holder?;
-    let from = context.pool.index_of(owner)?;
+    let from = context.workers.index_of(owner)?;
     if item.is_moving() || item.revoked || state.is_moving_or_cooling_down(work) {
         return None;
     }
 
     // A worker runs one handler for a key, so it cannot prepare its own item.
-    let has_other_worker = context.pool.live.iter().any(|worker| {
-        worker.id != owner && worker.accepts(KIND) && worker.has_free_slot(KIND) && !worker.is_sick(KIND)
+    let has_other_worker = context.workers.live.iter().any(|worker| {
+        worker.id != owner
+            && worker.accepts(POOL_KIND)
+            && worker.has_free_slot(POOL_KIND)
+            && !worker.is_sick(POOL_KIND)
     });
     let has_failed = item
         .copy_failures
@@ -54,14 +55,14 @@ fn update_item(
     if item
         .copies
         .iter()
-        .any(|copy| context.pool.index_of(copy.worker).is_none())
+        .any(|copy| context.workers.index_of(copy.worker).is_none())
     {
         return None;
     }
     // A payload that has crashed the other workers must not end the last one, and a draining one takes nothing back.
-    let must_restart = !has_other_worker && !has_failed && !context.pool.live[from].draining;
-    if must_restart || !context.pool.policy.prepared_updates {
-        context.pool.move_budget -= 1;
+    let must_restart = !has_other_worker && !has_failed && !context.workers.live[from].draining;
+    if must_restart || !context.workers.policy.prepared_updates {
+        context.workers.move_budget -= 1;
         restarts.push(work);
     } else if next_copy_at(work, &item) <= context.now {
         let to = context.choose_target(work, &item, from)?;

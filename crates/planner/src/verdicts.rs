@@ -48,7 +48,7 @@ fn retry_at(kind: WorkKind, crashed_at: LogTime, earlier_verdicts: u32) -> LogTi
 /// The verdict that a pool's policy asks for: the item with the single highest count waits for an operator.
 pub(crate) fn for_highest_count(context: &Context<'_>) -> Option<WorkCommand> {
     let (image, now) = (context.image, context.now);
-    let limit = context.pool.policy.set_aside_after_crashes?;
+    let limit = context.workers.policy.set_aside_after_crashes?;
 
     // Items that are set aside keep their counts, so their bystanders do not become the highest.
     let mut ranking = image.crashed_work();

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_coordinator::{
-    CoordinatorState, Crashes, Fault, Policy, WorkKind, WorkerFaults, WorkerId, WorkerKind, WorkerProgress,
-    WorkerState, backoff_end,
+    CoordinatorState, Crashes, Fault, POOL_KIND, Policy, WorkKind, WorkerFaults, WorkerId, WorkerKind,
+    WorkerProgress, WorkerState, backoff_end,
 };
 use quorate_types::LogTime;
 
@@ -166,7 +166,7 @@ impl LiveWorker {
 }
 
 #[derive(Debug)]
-pub(crate) struct WorkerPool {
+pub(crate) struct Workers {
     /// The live workers, sorted by id.
     pub(crate) live: Vec<LiveWorker>,
     /// The workers whose session has ended, and how many assignments each still has.
@@ -198,10 +198,10 @@ fn worst_crashes(image: &CoordinatorState) -> Option<(WorkKind, Crashes)> {
     Some((work.kind(), crashes))
 }
 
-impl WorkerPool {
+impl Workers {
     pub(crate) fn new(image: &CoordinatorState, now: LogTime, state: &mut PlannerState) -> Self {
         let (mut live, mut lost) = (Vec::new(), Vec::new());
-        let policy = image.policy(WorkKind::DataChannel);
+        let policy = image.policy(POOL_KIND);
         let mut has_copies = policy.standbys > 0;
         let mut profiles = std::mem::take(&mut state.profiles);
         for worker in image.workers() {
@@ -232,7 +232,7 @@ impl WorkerPool {
             ));
             state.profiles.insert(worker.id, profile);
         }
-        let mut pool = Self {
+        let mut workers = Self {
             live,
             lost,
             rankings: BTreeMap::new(),
@@ -243,12 +243,12 @@ impl WorkerPool {
             is_lopsided: false,
             worst_crashes: worst_crashes(image),
         };
-        for worker in &mut pool.live {
+        for worker in &mut workers.live {
             worker.is_silent = state.probes.is_silent(worker.profile.session, now);
         }
         for (worker, faults) in image.worker_faults(now) {
-            if let Some(index) = pool.index_of(worker) {
-                let worker = &mut pool.live[index];
+            if let Some(index) = workers.index_of(worker) {
+                let worker = &mut workers.live[index];
                 worker
                     .trials
                     .extend(image.proven_at(&faults).map(|at| (faults.kind, at)));
@@ -259,14 +259,14 @@ impl WorkerPool {
             }
         }
         for (work, moving) in &state.active_moves {
-            pool.count_move(work.kind(), moving);
+            workers.count_move(work.kind(), moving);
         }
         let departed: Vec<_> = image.departed_workers(now).collect();
-        pool.doubt_newcomers(&departed);
-        pool.is_lopsided = pool.has_overloaded_worker(WorkKind::DataChannel);
-        pool.overlook_restarts();
-        pool.count_transit(image, policy.move_budget_percent);
-        pool
+        workers.doubt_newcomers(&departed);
+        workers.is_lopsided = workers.has_overloaded_worker(WorkKind::DataChannel);
+        workers.overlook_restarts();
+        workers.count_transit(image, policy.move_budget_percent);
+        workers
     }
 
     /// While workers crash and do not return, each new one must outlast them before it is trusted.

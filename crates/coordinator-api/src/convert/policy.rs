@@ -1,7 +1,7 @@
 //! Converts the messages of the `PoolPolicies` service.
 
 use quorate_api::v1;
-use quorate_coordinator::{Policy, PolicySettings, PoolChange, PoolView, WorkKind};
+use quorate_coordinator::{POOL_KIND, Policy, PolicySettings, PoolChange, PoolView};
 use quorate_state::feature;
 
 use super::read::{impl_reads, name_lengths};
@@ -13,8 +13,8 @@ impl_reads! {
 
     GetPoolPolicyRequest -> GetPoolPolicyResponse {
         check name_lengths!(self.pool);
-        let own = image.pool(&self.pool).map(|pool| pool.policy(WorkKind::DataChannel));
-        respond { policy: Some(to_proto(own.unwrap_or_else(|| image.policy(WorkKind::DataChannel)))) }
+        let own = image.pool(&self.pool).map(|pool| pool.policy(POOL_KIND));
+        respond { policy: Some(to_proto(own.unwrap_or_else(|| image.policy(POOL_KIND)))) }
     }
     ListPoolStandbysRequest -> ListPoolStandbysResponse {
         check name_lengths!(self.pool);

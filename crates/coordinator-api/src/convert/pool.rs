@@ -3,13 +3,14 @@
 use quorate_api::v1;
 use quorate_api::v1::pool_item::State;
 use quorate_coordinator::{
-    POOL_WEIGHT_MAX, PoolChange, PoolItem, PoolView, STRICT_CAPACITY, Session, WorkKind, WorkerFaults,
-    check_pool_item,
+    POOL_KIND, POOL_WEIGHT_MAX, POOL_WORKER_KIND, PoolChange, PoolItem, PoolView, STRICT_CAPACITY, Session,
+    WorkerFaults, check_pool_item,
 };
 use quorate_machine::{CheckedTxn, Command};
 use quorate_state::truncated;
 use quorate_types::limits::NAME_BYTES_MAX;
 
+use super::proto::IntoProto;
 use super::read::{impl_reads, name_lengths};
 use super::session::{self, OpenRequest};
 use super::write::{Proposal, request_id};
@@ -97,7 +98,7 @@ pub(crate) fn open_request(open: &v1::OpenPoolSession) -> Result<OpenRequest, Ma
         (STRICT_CAPACITY, open.strict.into()),
     ];
     let worker = v1::Worker {
-        kind: v1::WorkerKind::DataNode.into(),
+        kind: POOL_WORKER_KIND.into_proto(),
         name: open.name.clone(),
         address: open.address.clone(),
         capacity: capacity.map(|(unit, amount)| (unit.to_owned(), amount)).into(),
@@ -176,7 +177,7 @@ fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
 
 fn worker(pool: &PoolView, session: Session, faults: &[WorkerFaults]) -> v1::PoolWorkerInfo {
     let state = pool.worker(session.worker_or_session_id());
-    let load = state.as_ref().map(|state| state.load(WorkKind::DataChannel));
+    let load = state.as_ref().map(|state| state.load(POOL_KIND));
     let faults = faults.iter().find(|faults| faults.name == session.worker.name);
     let to_drain = pool.items_to_drain(session.worker_or_session_id());
     v1::PoolWorkerInfo {

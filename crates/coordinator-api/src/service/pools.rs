@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_api::v1;
-use quorate_coordinator::{CoordinatorReply, PoolChange, WorkCommand, WorkReply, WorkerKind};
+use quorate_coordinator::{CoordinatorReply, POOL_WORKER_KIND, PoolChange, WorkCommand, WorkReply};
 use quorate_host::Connection;
 use quorate_machine::Reply;
 use quorate_state::{feature, truncated};
@@ -125,7 +125,7 @@ impl v1::pools_server::Pools for Pools {
         let deadline = deadline::for_call(request.metadata());
         let v1::DrainPoolWorkerRequest { pool, name, draining } = request.into_inner();
         let view = self.context.image(deadline).await?.pool(&pool);
-        let worker = view.and_then(|view| view.session_of(WorkerKind::DataNode, &name)?.work_as);
+        let worker = view.and_then(|view| view.session_of(POOL_WORKER_KIND, &name)?.work_as);
         let worker = worker.ok_or_else(|| {
             let name = format!("{} in the pool {}", truncated(&name), truncated(&pool));
             status::lookup_error(WorkerLookupError::NotFound(name))

@@ -11,14 +11,14 @@ use crate::txn::Txn;
 use crate::work::command::{CopyChange, WorkMove, WorkReply, WorkReport, WorkStatus};
 use crate::work::copy::{CopyAction, WorkCopy};
 use crate::work::failure::{Failure, Fault};
-use crate::work::item::{WorkItemId, WorkKind};
+use crate::work::item::WorkItemId;
 use crate::work::lost_session::Crash;
+use crate::work::policy::POOL_KIND;
 use crate::work::runs::is_served_by_other;
 use crate::work::state::WorkState;
 use crate::work::worker_health::{Event, transition};
 use crate::work::{policy, worker};
 
-const KIND: WorkKind = WorkKind::DataChannel;
 /// After so many failed copies, an item leaves a draining worker unprepared. Perhaps it cannot be loaded twice.
 const FAILURES_BEFORE_PLAIN_MOVE: u32 = 2;
 
@@ -26,7 +26,7 @@ const FAILURES_BEFORE_PLAIN_MOVE: u32 = 2;
 pub(super) fn are_used_by(txn: &Txn<'_>, session: LeaseId) -> bool {
     session::get(txn, session).is_some_and(|session| {
         let has_copies = worker::get(txn, session.worker_or_session_id()).is_some_and(|own| own.copies > 0);
-        has_copies || (session.worker.prepares() && policy::get(txn, KIND).standbys > 0)
+        has_copies || (session.worker.prepares() && policy::get(txn, POOL_KIND).standbys > 0)
     })
 }
 
@@ -35,7 +35,7 @@ fn add(txn: &mut Txn<'_>, state: &mut WorkState, id: WorkerId) -> Option<()> {
     let is_new = state.holder != Some(id) && state.copy_on(id).is_none();
     if !(is_enabled
         && is_new
-        && worker::get(txn, id)?.accepts(KIND)
+        && worker::get(txn, id)?.accepts(POOL_KIND)
         && worker::session(txn, id)?.worker.prepares())
     {
         return None;
@@ -114,9 +114,9 @@ fn fail(txn: &mut Txn<'_>, state: &mut WorkState, id: WorkerId, fault: Fault, wh
             age_ms: 0,
             alone,
         };
-        transition(txn, KIND, worker, Event::Failed(&failure));
+        transition(txn, POOL_KIND, worker, Event::Failed(&failure));
         if failures.count == 1 {
-            transition(txn, KIND, worker, Event::RunsElsewhere(at, alone));
+            transition(txn, POOL_KIND, worker, Event::RunsElsewhere(at, alone));
         }
     }
     Some(())
@@ -130,7 +130,7 @@ pub(super) fn report(txn: &mut Txn<'_>, session: &Session, copy_id: u64, report:
             .iter_mut()
             .find(|copy| (copy.worker, copy.id) == (id, copy_id))?;
         match &report.status {
-            WorkStatus::Held { .. } if worker::get(txn, id)?.accepts(KIND) => copy.ready = true,
+            WorkStatus::Held { .. } if worker::get(txn, id)?.accepts(POOL_KIND) => copy.ready = true,
             WorkStatus::Held { .. } => return state.remove_copy(id).map(drop),
             WorkStatus::Failed { why } => {
                 let why = &why[..why.floor_char_boundary(FAILURE_REASON_BYTES_MAX)];
@@ -159,8 +159,11 @@ pub(super) fn promote(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
 fn promote_copy(txn: &mut Txn<'_>, state: &mut WorkState, planned: &WorkMove) -> Option<()> {
     let from = planned.from.filter(|from| state.holder == Some(*from))?;
     let session = worker::session(txn, from).filter(|session| !session.worker.is_strict())?;
-    let items_max = policy::get(txn, KIND).max_items_per_worker.unwrap_or(u64::MAX);
-    worker::get(txn, planned.to).filter(|to| to.accepts(KIND) && to.load(KIND).count < items_max)?;
+    let items_max = policy::get(txn, POOL_KIND)
+        .max_items_per_worker
+        .unwrap_or(u64::MAX);
+    worker::get(txn, planned.to)
+        .filter(|to| to.accepts(POOL_KIND) && to.load(POOL_KIND).count < items_max)?;
     state.copy_on(planned.to).filter(|copy| copy.ready)?;
     let mut owner = worker::get(txn, from)?;
     // The item counts this as a crash, or it could kill one standby's worker after another unnoticed.
@@ -190,7 +193,7 @@ fn replace_promoted(txn: &Txn<'_>, state: &mut WorkState, planned: &WorkMove) ->
     if state.promoted.is_none() || state.is_moving() || run.was_confirmed() || run.release {
         return None;
     }
-    worker::get(txn, planned.to).filter(|to| to.accepts(KIND))?;
+    worker::get(txn, planned.to).filter(|to| to.accepts(POOL_KIND))?;
     state.copy_on(planned.to).filter(|copy| copy.ready)?;
 
     let failures = state.copy_failures.get_or_insert_default();

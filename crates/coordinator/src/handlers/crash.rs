@@ -13,6 +13,7 @@ use crate::work::crashes::Crashes;
 use crate::work::failure::{Fault, elapsed_ms, proof_ms};
 use crate::work::item::WorkKind;
 use crate::work::lost_session::Crash;
+use crate::work::policy::POOL_KIND;
 use crate::work::row::Assignment;
 use crate::work::runs::is_served_by_other;
 use crate::work::state::WorkState;
@@ -96,7 +97,7 @@ fn count_against_worker(txn: &mut Txn<'_>, worker: &WorkerState, crash: &Crash) 
     let mut kinds = Vec::from_iter(worker.loads.iter().map(|load| load.kind));
     if kinds.is_empty() {
         // Only a pool's worker gets here without any load.
-        kinds.push(WorkKind::DataChannel);
+        kinds.push(POOL_KIND);
     }
     let mut has_crashed_before = false;
     for kind in kinds {

@@ -15,6 +15,7 @@ use crate::reply::CoordinatorReply as Reply;
 use crate::session::{self, Worker};
 use crate::txn::Txn;
 use crate::work::command::WorkReply;
+use crate::work::policy::POOL_WORKER_KIND;
 use crate::work::{self, name};
 
 const DONE: Reply = Reply::Work(WorkReply::Stepped { done: true });
@@ -119,7 +120,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, pool: &mut Pool, key: &str) -> Result<Re
 
 pub(super) fn join(txn: &mut Txn<'_>, pool: &Pool, worker: &Worker, ttl_ms: u64) -> Result<Reply, Rejection> {
     let worker = Worker {
-        kind: session::WorkerKind::DataNode,
+        kind: POOL_WORKER_KIND,
         ..worker.clone()
     };
     let reply = open(txn, &OpenSession { worker, ttl_ms })?;

@@ -4,7 +4,7 @@ use quorate_state::{Keyspace, TableTag};
 
 use super::row::{ITEMS, POOL_SESSIONS, POOLS, Pool};
 use crate::object_id::LeaseId;
-use crate::work::item::WorkKind;
+use crate::work::policy::POOL_KIND;
 use crate::work::{self, name};
 
 pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
@@ -17,7 +17,7 @@ pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
 /// Whether a pool's items, work items, names, counts and `sessions` agree. `rows` reads in the pool's scope.
 pub(crate) fn is_consistent(rows: &Keyspace, pool: &Pool, sessions: &[LeaseId]) -> bool {
     let (mut named, mut items, mut bytes) = (0, 0, 0);
-    for (work, state) in work::of_kind(rows, WorkKind::DataChannel) {
+    for (work, state) in work::of_kind(rows, POOL_KIND) {
         let Some(key) = name::of(rows, work).filter(|key| name::find(rows, key) == Some(work)) else {
             return false;
         };

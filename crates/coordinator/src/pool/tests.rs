@@ -5,6 +5,7 @@ use quorate_state::{PageRequest, feature};
 use super::command::{PoolChange, RunReport};
 use super::row::{ITEMS_MAX, POOLS, POOLS_MAX, TOTAL_BYTES_MAX};
 use crate::fixture::{TestState, format_outcome, worker};
+use crate::work::policy::POOL_WORKER_KIND;
 use crate::{
     CloseSession, CollectionId, CoordinatorCommand as Command, OpenSession, PoolView, QueryReplicaId,
     STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkMove, WorkReport, WorkStatus, WorkerKind,
@@ -53,7 +54,7 @@ impl Test {
             worker,
             ttl_ms: 5_000,
         });
-        self.pool().session_of(WorkerKind::DataNode, name).unwrap()
+        self.pool().session_of(POOL_WORKER_KIND, name).unwrap()
     }
 
     /// Tries to move the item, and returns the target's token.

@@ -10,10 +10,9 @@ use crate::state::CoordinatorState;
 use crate::work::command::WorkMove;
 use crate::work::failure::Fault;
 use crate::work::item::{WorkItemId, WorkKind};
+use crate::work::policy::POOL_KIND;
 use crate::work::row::{COPIES, WORK_ITEMS, keys, scan};
 use crate::work::state::WorkState;
-
-const KIND: WorkKind = WorkKind::DataChannel;
 
 impl CoordinatorState {
     /// The items of which a worker has a copy.
@@ -29,7 +28,11 @@ impl CoordinatorState {
     /// How many items a draining worker has yet to hand over; `None` unless it drains. After its last run, these are
     /// the items whose owners are stopping for its copies.
     pub fn items_to_drain(&self, id: WorkerId) -> Option<u64> {
-        let runs = self.worker(id).filter(|worker| worker.draining)?.load(KIND).count;
+        let runs = self
+            .worker(id)
+            .filter(|worker| worker.draining)?
+            .load(POOL_KIND)
+            .count;
         if runs > 0 {
             return Some(runs);
         }
@@ -51,7 +54,7 @@ impl CoordinatorState {
     /// The sessions to probe when this one's connection has closed; none if it gets only the ordinary grace.
     pub fn standby_peers(&self, owner: LeaseId) -> Vec<Session> {
         let is_eligible = |own: Session| own.worker.prepares() && !own.worker.is_strict();
-        if self.policy(KIND).standbys == 0 || !self.session(owner).is_some_and(is_eligible) {
+        if self.policy(POOL_KIND).standbys == 0 || !self.session(owner).is_some_and(is_eligible) {
             return Vec::new();
         }
         let sessions = self.workers().filter_map(|worker| self.session(worker.session?));

@@ -8,7 +8,8 @@ use crate::object_id::LeaseId;
 use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOLS, Pool, PoolItem};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::state::CoordinatorState;
-use crate::work::item::{WorkItemId, WorkKind};
+use crate::work::item::WorkItemId;
+use crate::work::policy::POOL_KIND;
 use crate::work::{self, name};
 
 /// One pool. It dereferences to a state in which the pool's workers are the only data nodes, and its items the only
@@ -57,9 +58,7 @@ impl CoordinatorState {
 
     /// The grace for a restart, if the session is in a pool that sets one.
     pub fn restart_grace_ms(&self, session: LeaseId) -> Option<u64> {
-        self.pool_of_session(session)?
-            .policy(WorkKind::DataChannel)
-            .restart_grace_ms
+        self.pool_of_session(session)?.policy(POOL_KIND).restart_grace_ms
     }
 
     fn view(&self, pool: Pool) -> PoolView {
@@ -94,10 +93,10 @@ impl PoolView {
         let set_aside = work::row::set_aside(&self.metadata.rows).count() as u64;
         let live = self.workers().filter(|worker| worker.session.is_some());
         let standbys = live.map(|worker| worker.copies - worker.preparing).sum();
-        let wanted = (self.pool.items - set_aside) * self.policy(WorkKind::DataChannel).standbys;
+        let wanted = (self.pool.items - set_aside) * self.policy(POOL_KIND).standbys;
         PoolSummary {
             items: self.pool.items,
-            waiting: self.unassigned_work(WorkKind::DataChannel).count() as u64,
+            waiting: self.unassigned_work(POOL_KIND).count() as u64,
             set_aside,
             workers: self.workers().filter(|worker| worker.session.is_some()).count() as u64,
             sick_workers: self.sick_workers().count() as u64,

@@ -7,11 +7,14 @@ use quorate_types::limits::SESSION_TTL_MS_MAX;
 use super::copy::STANDBYS_MAX;
 use super::item::WorkKind;
 use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session::WorkerKind;
 use crate::txn::Txn;
 
 pub(crate) const POLICY: Table<WorkKind, PolicySettings> = Table::new(TableTag::Policy);
-/// The kind under which a pool stores its items.
-pub(crate) const POOL_KIND: WorkKind = WorkKind::DataChannel;
+/// The kind under which a pool stores its items. They share the rules of the vector database's data channels.
+pub const POOL_KIND: WorkKind = WorkKind::DataChannel;
+/// The kind under which a pool stores its workers.
+pub const POOL_WORKER_KIND: WorkerKind = WorkerKind::DataNode;
 
 /// The limits within which one kind of work is placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -70,7 +70,7 @@ fn flushing_node(context: &Context<'_>, segment: &Segment) -> String {
         .image
         .work_state(WorkItemId::DataChannel { collection, shard });
     let holder = work_state.and_then(|work_state| work_state.holder);
-    match holder.filter(|holder| context.pool.index_of(*holder).is_some()) {
+    match holder.filter(|holder| context.workers.index_of(*holder).is_some()) {
         Some(holder) => worker_name(context, holder),
         None => format!("the next data node assigned to shard {shard}"),
     }

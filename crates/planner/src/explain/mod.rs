@@ -78,11 +78,11 @@ pub fn explain_rejected_move(
 ) -> Option<String> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let context = Context::new(image, now, &mut state, &limits);
-    let Some(index) = context.pool.index_of(to) else {
+    let Some(index) = context.workers.index_of(to) else {
         return Some(format!("Worker {to} is gone."));
     };
     let kind = work.kind().worker_kind();
-    let worker = &context.pool.live[index];
+    let worker = &context.workers.live[index];
     if worker.kind != kind {
         return Some(format!(
             "This assignment needs {}; {} is {}.",
@@ -125,7 +125,7 @@ fn explain_one(context: &mut Context<'_>, work: WorkItemId) -> Explanation {
         None => explain_unassigned(context, work, &work_state),
         Some(holder) => match work_state
             .next
-            .filter(|_| context.pool.index_of(holder).is_some())
+            .filter(|_| context.workers.index_of(holder).is_some())
         {
             Some(next) => (
                 AssignmentState::Moving,
@@ -201,7 +201,7 @@ fn explain_unassigned(
         ),
         Choice::Worker(index) => format!(
             "It is queued for placement; {} would get it now.",
-            worker_name(context, context.pool.live[index].id)
+            worker_name(context, context.workers.live[index].id)
         ),
         Choice::NoWorker => no_eligible_worker(
             &ineligible_workers(context, work, work_state),
@@ -219,7 +219,7 @@ fn ineligible_workers(
 ) -> Vec<(Ineligible, String)> {
     let split = context.replica_split_for(work);
     let kind = work.kind().worker_kind();
-    let live = context.pool.live.iter().enumerate();
+    let live = context.workers.live.iter().enumerate();
     let others = live.filter(|(_, worker)| worker.kind == kind && Some(worker.id) != work_state.holder);
     let ineligible = others.map(|(index, worker)| {
         let for_now = match worker.faults_in(work.kind()) {
@@ -247,17 +247,17 @@ fn explain_moving(
         format!("{from} serves it until {to} holds it.")
     };
     let is_draining = context
-        .pool
+        .workers
         .index_of(holder)
-        .is_some_and(|index| context.pool.live[index].draining);
+        .is_some_and(|index| context.workers.live[index].draining);
     let why = if is_draining {
         format!("It is moving because {from} is draining.")
     } else if work_state.stays_until > context.now {
         "It was moved manually.".to_owned()
     } else if context
-        .pool
+        .workers
         .index_of(next)
-        .is_some_and(|index| context.pool.live[index].faults_in(work.kind()).is_some())
+        .is_some_and(|index| context.workers.live[index].faults_in(work.kind()).is_some())
     {
         format!("The move is a trial of {to}, which has failed before.")
     } else {
@@ -273,7 +273,7 @@ fn explain_assigned(
     holder: WorkerId,
 ) -> (AssignmentState, Vec<String>) {
     let worker = worker_name(context, holder);
-    let Some(index) = context.pool.index_of(holder) else {
+    let Some(index) = context.workers.index_of(holder) else {
         let gone = format!("It was assigned to {worker}; it will be reassigned.");
         return (AssignmentState::Assigned, vec![gone]);
     };
@@ -314,7 +314,7 @@ fn confirmation_sentence(worker: &str, assignment: Assignment, epoch: Epoch) -> 
 
 fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkState, index: usize) -> String {
     let kind = work.kind();
-    let worker = worker_name(context, context.pool.live[index].id);
+    let worker = worker_name(context, context.workers.live[index].id);
     if work_state.revoked {
         return format!("{worker} has missed its deadline, and must release it.");
     }
@@ -327,8 +327,8 @@ fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkSt
     );
     if let Some(why) = why_it_must_leave(context, work, index, !is_pinned && !is_paused) {
         return match context.choose_target(work, work_state, index) {
-            Some(to) if context.pool.live[to].faults_in(kind).is_none() => {
-                let to = worker_name(context, context.pool.live[to].id);
+            Some(to) if context.workers.live[to].faults_in(kind).is_none() => {
+                let to = worker_name(context, context.workers.live[to].id);
                 format!("{worker} {why}; the assignment will move to {to} when fewer moves are in progress.")
             }
             _ => format!(
@@ -349,7 +349,7 @@ fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkSt
     let Some(to) = better_worker(context, work, work_state, index) else {
         return "It stays there: no eligible worker has a load low enough to justify a move.".to_owned();
     };
-    let (source, target) = (&context.pool.live[index], &context.pool.live[to]);
+    let (source, target) = (&context.workers.live[index], &context.workers.live[to]);
     let to = worker_name(context, target.id);
     if target.faults_in(kind).is_some() {
         return format!("It stays there unless {to}, which has failed before, passes a trial.");
@@ -368,7 +368,7 @@ fn why_it_must_leave(
     index: usize,
     may_balance: bool,
 ) -> Option<&'static str> {
-    if context.pool.live[index].draining {
+    if context.workers.live[index].draining {
         return Some("is draining");
     }
     if work.kind() == WorkKind::DataChannel {

@@ -9,9 +9,9 @@ const NAMES_LISTED_MAX: usize = 3;
 
 /// A worker's kind and name, or its id if it is gone.
 pub(super) fn worker_name(context: &Context<'_>, id: WorkerId) -> String {
-    match context.pool.index_of(id) {
+    match context.workers.index_of(id) {
         Some(index) => {
-            let worker = &context.pool.live[index];
+            let worker = &context.workers.live[index];
             format!("{} {}", worker.kind, worker.profile.name)
         }
         None => format!("worker {id}, which is gone"),
@@ -63,7 +63,7 @@ pub(super) fn failure_sentence(work_state: &WorkState) -> String {
 
 /// One sentence for each of the first few workers that are sick for this kind of work.
 pub(super) fn sick_workers(context: &Context<'_>, kind: WorkKind) -> Vec<String> {
-    let sentences = context.pool.live.iter().filter_map(|worker| {
+    let sentences = context.workers.live.iter().filter_map(|worker| {
         let faults = worker.faults_in(kind).filter(|faults| faults.sick)?;
         let name = worker_name(context, worker.id);
         Some(format!(

@@ -1,6 +1,6 @@
 //! Each promise of docs/internals/placement.md by itself, with tighter bounds than a mean can give.
 
-use quorate_coordinator::{PolicySettings, PoolChange, WorkKind};
+use quorate_coordinator::{POOL_KIND, PolicySettings, PoolChange};
 use quorate_state::feature::{FEATURE_LEVEL_MAX, POOLS};
 
 use crate::real::Real;
@@ -255,7 +255,7 @@ fn heavy_items_are_separated() {
             .control
             .pool()
             .workers()
-            .all(|worker| worker.load(WorkKind::DataChannel).weight >= 1_000)
+            .all(|worker| worker.load(POOL_KIND).weight >= 1_000)
     );
 }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_coordinator::{
     CloseSession, CoordinatorCommand as Command, CoordinatorState, HealthTransition, LeaseId,
-    PREPARES_CAPACITY, PolicySettings, PoolChange, PoolView, REPORTS_TAKEOVER_CAPACITY, RunReport,
-    STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId, WorkerKind,
+    POOL_WORKER_KIND, PREPARES_CAPACITY, PolicySettings, PoolChange, PoolView, REPORTS_TAKEOVER_CAPACITY,
+    RunReport, STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId,
     WorkerUpdate,
 };
 use quorate_planner::{Limits, PlannerState, plan};
@@ -110,7 +110,7 @@ impl Control for Real {
 
     fn join(&mut self, name: &str, is_strict: bool) -> SessionId {
         let worker = Worker {
-            kind: WorkerKind::DataNode,
+            kind: POOL_WORKER_KIND,
             name: name.to_owned(),
             address: String::new(),
             zone: self.zone_of(name),
@@ -130,7 +130,7 @@ impl Control for Real {
             ttl_ms: TTL_MS,
         });
         let pool = self.pool();
-        let session = pool.session_of(WorkerKind::DataNode, name).unwrap();
+        let session = pool.session_of(POOL_WORKER_KIND, name).unwrap();
         let (id, worker) = (session.id.0, session.worker_or_session_id());
         self.changed
             .extend(pool.assignments(worker).map(|run| (worker, run.work)));

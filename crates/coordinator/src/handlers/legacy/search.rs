@@ -16,6 +16,7 @@ use crate::txn::Txn;
 use crate::work::failure::elapsed_ms;
 use crate::work::item::WorkKind;
 use crate::work::lost_session::Crash;
+use crate::work::policy::POOL_KIND;
 use crate::work::row::Assignment;
 use crate::work::runs::is_served_by_other;
 use crate::work::state::WorkState;
@@ -66,7 +67,7 @@ pub(crate) fn examine(txn: &mut Txn<'_>, session: LeaseId, has_successor: bool) 
     let failure = crash.failure(elapsed_ms(session.opened_at, crash.at));
     // Only a pool's worker gets here without any load.
     let kinds = worker.loads.iter().map(|load| load.kind);
-    let kinds = kinds.chain(worker.loads.is_empty().then_some(WorkKind::DataChannel));
+    let kinds = kinds.chain(worker.loads.is_empty().then_some(POOL_KIND));
     for kind in kinds.filter(|_| !crash.has_culprit) {
         keeps_items &= faults::get(txn, kind, &crash.name).is_none_or(|record| record.crashes == 0);
         transition(txn, kind, &crash.name, Event::Failed(&failure));
