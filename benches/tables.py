@@ -28,6 +28,7 @@ REQUESTS = {
     "list-4": "list of 4 keys",
     "list": "list of 100 keys",
     "put-at-leader": "put at the leader",
+    "put-at-follower": "put at a follower",
 }
 PARTIAL_FAULTS = {
     "mtu": "The leader's links to its peers drop large packets",
@@ -37,7 +38,7 @@ PARTIAL_FAULTS = {
 }
 PARTIAL_CONTROLS = {"none": "No fault", "loss-everywhere": "Every host loses 10% of its packets"}
 PARTIAL_CLIENTS = {"quorate": "Quorate, native client", "quorate-proxy": "Quorate, proxy", "etcd": "etcd"}
-OUTSIDE_MEAN = ("list", "put-at-leader")
+OUTSIDE_MEAN = ("list", "put-at-leader", "put-at-follower")
 
 
 def system(record: Record) -> str:
@@ -132,7 +133,7 @@ def throughput(records: list[Record]) -> None:
         rows.append([REQUESTS.get(ours["op"]) or ours["op"], ours["clients"], rate, f"{ratio:.2f}", *others])
         ratios += [] if ours["op"] in OUTSIDE_MEAN else [ratio]
     table("Request | Clients | Per second | Ratio | p50 (ms) | CPU (µs) | Switches", rows, 1)
-    print(f"The geometric mean of the ratios, without the last two rows, is {statistics.geometric_mean(ratios):.2f}.")
+    print(f"The geometric mean of the ratios, without the last three rows, is {statistics.geometric_mean(ratios):.2f}.")
     print(f"Failed requests: {sum(one['failed'] for one in records)}.")
 
 

@@ -21,8 +21,8 @@ pub(crate) struct Options {
     /// Path of a quorate binary; without it, only etcd is measured.
     #[arg(long, value_name = "PATH")]
     pub(crate) quorate: Option<PathBuf>,
-    /// Operations to measure: put, put-at-leader, txn, get, get-serializable, read-txn, txn-32, put-64k, list,
-    /// list-4, keepalive, watch.
+    /// Operations to measure: put, put-at-leader, put-at-follower, txn, get, get-serializable, read-txn, txn-32,
+    /// put-64k, list, list-4, keepalive, watch.
     #[arg(
         long,
         value_delimiter = ',',

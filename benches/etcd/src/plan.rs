@@ -10,6 +10,8 @@ pub(crate) enum Op {
     Put,
     /// Sends every put to the leader. `Put` spreads them over all members.
     PutAtLeader,
+    /// Sends every put to one follower.
+    PutAtFollower,
     /// Compares a key's version, and writes the key.
     Txn,
     /// Reads a key linearizably.
@@ -32,9 +34,10 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Put,
         Self::PutAtLeader,
+        Self::PutAtFollower,
         Self::Txn,
         Self::Get,
         Self::GetSerializable,
@@ -52,6 +55,7 @@ impl Op {
         match self {
             Self::Put => "put",
             Self::PutAtLeader => "put-at-leader",
+            Self::PutAtFollower => "put-at-follower",
             Self::Txn => "txn",
             Self::Get => "get",
             Self::GetSerializable => "get-serializable",
@@ -133,8 +137,11 @@ pub(crate) const TAKEOVER_READS: [Workload; 2] = [
     Workload::new(Op::ListSmall, 160),
 ];
 /// Measured with the ordinary workloads, but not part of their mean.
-pub(crate) const OUTSIDE_MEAN: [Workload; 2] =
-    [Workload::new(Op::List, 8), Workload::new(Op::PutAtLeader, 1)];
+pub(crate) const OUTSIDE_MEAN: [Workload; 3] = [
+    Workload::new(Op::List, 8),
+    Workload::new(Op::PutAtLeader, 1),
+    Workload::new(Op::PutAtFollower, 1),
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ScheduledRun {

@@ -182,6 +182,11 @@ impl System {
         channel(&self.addresses[self.wait_until_stable().await?])
     }
 
+    pub(crate) async fn follower_channel(&self) -> Result<Channel, BenchError> {
+        let leader = self.wait_until_stable().await?;
+        channel(&self.addresses[(leader + 1) % self.addresses.len()])
+    }
+
     /// Compacts the history if the database is large, to keep a long run below the quota.
     pub(crate) async fn compact_if_large(&self) -> Result<(), BenchError> {
         let status = self.endpoints[0].status().await;

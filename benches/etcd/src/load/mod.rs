@@ -86,6 +86,10 @@ impl Fixture {
                 let callers = tonic_client::callers(op, &[system.leader_channel().await?], clients);
                 Ok(closed_loop(system, callers, duration).await)
             }
+            op @ Op::PutAtFollower => {
+                let callers = tonic_client::callers(op, &[system.follower_channel().await?], clients);
+                Ok(closed_loop(system, callers, duration).await)
+            }
             op => {
                 let callers = tonic_client::callers(op, &connections(system, clients)?, clients);
                 Ok(closed_loop(system, callers, duration).await)

@@ -52,7 +52,7 @@ impl Caller for TonicCaller {
         let member = iteration % self.clients.len();
         let client = &mut self.clients[member];
         let is_expected = match self.op {
-            Op::Put | Op::PutAtLeader => client
+            Op::Put | Op::PutAtLeader | Op::PutAtFollower => client
                 .put(put(key(client_index, iteration), value))
                 .await?
                 .get_ref()
