@@ -29,6 +29,7 @@ mod open_files;
 mod planned_changes;
 mod pool_and_table;
 mod pool_state;
+mod pool_traffic;
 mod proxy;
 mod quota;
 mod relay;

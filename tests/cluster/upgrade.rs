@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use crate::pool_traffic::PoolTraffic;
 use crate::support::{
     LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, kill, terminate, test_dir, wait_until,
 };
@@ -73,7 +74,7 @@ async fn rolling_upgrade(leader_version: LeaderVersion) {
     let release = RELEASES.into_iter().find(|(released, _)| *released == version);
     let (_, level) = release.unwrap_or_else(|| panic!("{version} is not a release"));
     wait_for_level(&client, &cluster, level).await;
-    let traffic = Traffic::start(&cluster).await;
+    let traffic = Traffic::start(&cluster, level).await;
     traffic.progress().await;
 
     let mut upgrade_order = cluster.followers().await;
@@ -172,6 +173,7 @@ async fn assert_level_stays(client: &Client, cluster: &TestCluster, released_lev
 
 struct Traffic {
     coordinator: Load,
+    pool: Option<PoolTraffic>,
     /// This workload checks consistency. Each of its clients has one plain gRPC connection without retries,
     /// so a restart fails the call that finds the connection closed.
     etcd: EtcdLoad,
@@ -181,7 +183,7 @@ struct Traffic {
 }
 
 impl Traffic {
-    async fn start(cluster: &TestCluster) -> Self {
+    async fn start(cluster: &TestCluster, level: u32) -> Self {
         let options = EtcdLoadOptions {
             prefix: "upgrade".to_owned(),
             clients: 3,
@@ -193,6 +195,7 @@ impl Traffic {
         let (stop, stopped) = watch::channel(false);
         Self {
             coordinator: cluster.start_workload("upgrade").await,
+            pool: PoolTraffic::start(cluster, level).await,
             etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT)
                 .await
                 .unwrap(),
@@ -204,10 +207,16 @@ impl Traffic {
     async fn progress(&self) {
         self.coordinator.progress(100, LONG_TIMEOUT).await.unwrap();
         self.etcd.progress(50, LONG_TIMEOUT).await.unwrap();
+        if let Some(pool) = &self.pool {
+            pool.progress().await;
+        }
     }
 
     /// A kill may fail the etcd calls in flight, which have no request ids. All other checks still apply.
     async fn check(self, cluster: &TestCluster, had_kills: bool) {
+        if let Some(pool) = self.pool {
+            pool.check().await;
+        }
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
         let etcd = self.etcd.finish(LONG_TIMEOUT).await.unwrap();
