@@ -8,7 +8,7 @@ import sys
 import tomllib
 from pathlib import Path
 
-from compare import breaks, unexpected
+from compare import breaks, new_internals, unexpected
 from listing import reachable
 from rustdoc import Build
 from signatures import Crates
@@ -36,7 +36,8 @@ def main() -> None:
 
     groups = tomllib.loads((HERE / "known-breaks.toml").read_text())["group"]
     problems = []
-    for path in sorted((HERE / "releases").iterdir()):
+    releases = sorted((HERE / "releases").iterdir(), key=lambda path: [int(part) for part in path.name.split(".")[:3]])
+    for path in releases:
         release = path.name.removesuffix(".json.xz")
         listing = json.loads(lzma.decompress(path.read_bytes()))
         known = [
@@ -48,6 +49,9 @@ def main() -> None:
         ]
         problems += [f"{release}: {problem}" for problem in unexpected(breaks(listing, current), known)]
         print(f"{release}: {len(listing['items'])} modules, types and traits; {len(known)} known breaks")
+        if path == releases[-1]:
+            for item, way in sorted(new_internals(listing, current).items()):
+                problems.append(f"{item} is internal, and has become reachable through {way}; hide it, or re-export it")
     if problems:
         sys.exit("\n".join([*problems, "The API differs from a release's. See tests/api/README.md."]))
     for crate in PUBLIC_CRATES:

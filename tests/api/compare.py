@@ -1,4 +1,4 @@
-"""Finds what a release's listing has and the current one lacks.
+"""Finds what a release's listing has and the current one lacks, and the internals that only the current one has.
 
 Items are paired by the way in which a program reaches them, not by the path of their definition. So a type may move
 to another crate or get a new name, as long as its exported names and its members stay.
@@ -19,6 +19,28 @@ BOXED_FUTURE = re.compile(
 
 def breaks(old: Listing, new: Listing) -> dict[str, str]:
     """Maps the name of each break, such as `quorate_kv::KvAuth: fn secret`, to its description."""
+    return _compare(old, new)[0]
+
+
+def new_internals(old: Listing, new: Listing) -> dict[str, str]:
+    """Maps each type or trait of an internal crate that has become reachable, without a re-export, to one way to it."""
+    allowed = set(_compare(old, new)[1].values())
+    for members in new["items"].values():
+        if _kind(members) == "mod":
+            exports = (REFERENCE.match(text) for name, text in members.items() if name.startswith(("mod ", "type ")))
+            allowed.update(export[1] for export in exports if export)
+    public_crates = {root.split("::")[0] for root in new["roots"]}
+    found: dict[str, str] = {}
+    for owner, members in (new["items"] | new["impls"]).items():
+        for name, text in members.items():
+            for path in REFERENCE.findall(text):
+                if path not in allowed and path != owner and path.split("::")[0] not in public_crates:
+                    found.setdefault(path, f"{_short(owner)}: {name}")
+    return found
+
+
+def _compare(old: Listing, new: Listing) -> tuple[dict[str, str], dict[str, str]]:
+    """Returns the breaks, and the current path of each old item."""
     found: dict[str, str] = {}
     successors = {root: root for root in old["roots"]}
     pending = deque(old["roots"])
@@ -63,7 +85,7 @@ def breaks(old: Listing, new: Listing) -> dict[str, str]:
                 compare(header, types, new["impls"][current])
             else:
                 found[_short(header)] = "removed"
-    return found
+    return found, successors
 
 
 def unexpected(found: dict[str, str], known: list[str]) -> list[str]:

@@ -6,7 +6,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from compare import breaks, unexpected
+from compare import breaks, new_internals, unexpected
 from listing import reachable
 from rustdoc import JSON_FLAGS, Build, read_json
 from signatures import Crates
@@ -98,9 +98,9 @@ def version(source, side):
     return start + "".join(choices.split("¦")[side] + rest for choices, rest in parts)
 
 
-def listing(side):
+def listing(side, cases=CASES):
     sources = {"inner": "", "outer": ""}
-    for number, (outer, inner, _) in enumerate(CASES):
+    for number, (outer, inner, _) in enumerate(cases):
         sources["inner"] += f"pub mod case{number} {{ {version(inner, side)} }}\n"
         sources["outer"] += f"pub mod case{number} {{ use inner::case{number} as here; {outer} }}\n"
     with tempfile.TemporaryDirectory() as directory:
@@ -126,6 +126,19 @@ class Breaks(unittest.TestCase):
             with self.subTest(source):
                 found = breaks(old | {"roots": [f"outer::case{number}"]}, new)
                 self.assertEqual([name.split(": ", 1)[1] for name in found], [expected] if expected else [])
+
+    def test_a_new_internal_type_must_be_hidden_or_exported(self):
+        new_method = "pub struct A; pub struct B; impl A { «¦pub fn f(&self) -> B { B }» }"
+        cases = [
+            (RETURNED, new_method, True),
+            (RETURNED, "pub struct A { «¦pub» b: Vec<B> } pub struct B;", True),
+            (RETURNED, "pub enum A { X, «¦Y(B)» } pub struct B;", True),
+            (EXPORTED, new_method, False),
+            (RETURNED, "pub struct A { «¦b: B» } pub struct B;", False),
+            (RETURNED, "pub struct A(pub «C¦B»); pub struct «C¦B»;", False),
+        ]
+        expected = [f"inner::case{number}::B" for number, (*_, is_rejected) in enumerate(cases) if is_rejected]
+        self.assertEqual(sorted(new_internals(listing(0, cases), listing(1, cases))), expected)
 
     def test_the_known_breaks_must_be_exact(self):
         self.assertEqual(unexpected({"A: fn f": "removed"}, ["A: fn f"]), [])
