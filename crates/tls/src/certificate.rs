@@ -1,12 +1,12 @@
 //! Reads the subject, serial number and validity of a certificate. Trust decisions are left to rustls.
 
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{DateTime, Decode, Reader, SliceReader, Tag, Tagged};
+use std::time::Duration;
+
+use der::DateTime;
+use x509_parser::asn1_rs::Tag;
+use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Name, X509Version};
 
 const NAME_CHARS_MAX: usize = 64;
-/// The encoded object identifiers of common name (2.5.4.3) and organization (2.5.4.10).
-const COMMON_NAME: &[u8] = &[0x55, 4, 3];
-const ORGANIZATION: &[u8] = &[0x55, 4, 10];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CertificateInfo {
@@ -21,84 +21,58 @@ pub(crate) struct CertificateInfo {
 }
 
 impl CertificateInfo {
-    /// Reads a certificate (RFC 5280, section 4.1); `None` if it is malformed.
+    /// Reads a certificate; `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
-        let (is_v1, [serial, _algorithm, _issuer, validity, subject]) = fields(der)?;
-        let [not_before, not_after] = children(validity)?[..] else {
-            return None;
-        };
+        let certificate = parse(der)?;
+        let serial = certificate.raw_serial();
         Some(Self {
-            subject: name(subject).unwrap_or_else(|| "no subject name".to_owned()),
-            serial: base16ct::lower::encode_string(&serial.value()[..serial.value().len().min(20)]),
-            not_before: time(not_before)?,
-            not_after: time(not_after)?,
-            is_v1,
+            subject: name(&certificate.subject).unwrap_or_else(|| "no subject name".to_owned()),
+            serial: base16ct::lower::encode_string(&serial[..serial.len().min(20)]),
+            not_before: time(certificate.validity.not_before)?,
+            not_after: time(certificate.validity.not_after)?,
+            is_v1: certificate.version == X509Version::V1,
         })
     }
 }
 
+/// Parses one certificate, after which no byte may follow.
+pub(crate) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (rest, certificate) = X509Certificate::from_der(der).ok()?;
+    rest.is_empty().then_some(certificate)
+}
+
 /// The subject's common name, exactly as written. If there are several, the last is used, as in etcd.
 pub(crate) fn common_name(der: &[u8]) -> Option<String> {
-    let (_, [.., subject]) = fields(der)?;
-    let value = attributes(subject, COMMON_NAME)?.pop()?;
+    let certificate = parse(der)?;
+    let value = certificate.subject.iter_common_name().last()?.attr_value();
     let is_text = matches!(
         value.tag(),
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::TeletexString
     );
-    let name = str::from_utf8(value.value()).ok()?;
+    let name = str::from_utf8(value.data).ok()?;
     (is_text && !name.is_empty()).then(|| name.to_owned())
 }
 
 pub(crate) fn serial_number(der: &[u8]) -> Option<&[u8]> {
-    let (_, [serial, ..]) = fields(der)?;
-    Some(serial.value())
-}
-
-/// Whether the certificate is of version 1, and its fields from the serial number to the subject.
-fn fields(der: &[u8]) -> Option<(bool, [AnyRef<'_>; 5])> {
-    let certificate = children(AnyRef::from_der(der).ok()?)?;
-    let fields = children(*certificate.first()?)?;
-    let is_v1 = !fields.first()?.tag().is_context_specific();
-    Some((is_v1, *fields[usize::from(!is_v1)..].first_chunk()?))
-}
-
-fn attributes<'a>(subject: AnyRef<'a>, wanted: &[u8]) -> Option<Vec<AnyRef<'a>>> {
-    let sets = children(subject)?.into_iter().filter_map(children);
-    let values = sets
-        .flatten()
-        .filter_map(children)
-        .filter_map(|attribute| match attribute[..] {
-            [id, value] if id.value() == wanted => Some(value),
-            _ => None,
-        });
-    Some(values.collect())
+    Some(parse(der)?.raw_serial())
 }
 
 pub(crate) fn unix_seconds(time: DateTime) -> i64 {
     time.unix_duration().as_secs().cast_signed()
 }
 
-pub(crate) fn children(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
-    let mut reader = SliceReader::new(parent.value()).ok()?;
-    let mut children = Vec::new();
-    while !reader.is_finished() {
-        children.push(reader.decode().ok()?);
-    }
-    Some(children)
-}
-
-fn time(value: AnyRef<'_>) -> Option<DateTime> {
-    Some(match value.tag() {
-        Tag::UtcTime => value.decode_as::<UtcTime>().ok()?.to_date_time(),
-        _ => value.decode_as::<GeneralizedTime>().ok()?.to_date_time(),
-    })
+fn time(value: ASN1Time) -> Option<DateTime> {
+    let since_1970 = Duration::from_secs(value.timestamp().try_into().ok()?);
+    DateTime::from_unix_duration(since_1970).ok()
 }
 
 /// The subject's first common name, or else its organization, truncated and made printable for messages.
-fn name(subject: AnyRef<'_>) -> Option<String> {
-    let first = |wanted| attributes(subject, wanted)?.first().copied();
-    let value = first(COMMON_NAME).or_else(|| first(ORGANIZATION))?;
-    let text = String::from_utf8_lossy(value.value());
+fn name(subject: &X509Name<'_>) -> Option<String> {
+    let value = subject
+        .iter_common_name()
+        .chain(subject.iter_organization())
+        .next()?;
+    let text = String::from_utf8_lossy(value.as_slice());
     let truncated = text.chars().take(NAME_CHARS_MAX);
     Some(truncated.map(|c| if c.is_control() { '?' } else { c }).collect())
 }
@@ -136,7 +110,9 @@ mod tests {
             (Tag::Integer, "700101000000Z", None),
         ];
         for (tag, text, want) in cases {
-            let got = time(AnyRef::new(tag, text.as_bytes()).unwrap());
+            let header = [u8::try_from(tag.0).unwrap(), u8::try_from(text.len()).unwrap()];
+            let der = [&header, text.as_bytes()].concat();
+            let got = ASN1Time::from_der(&der).ok().and_then(|(_, value)| time(value));
             let got = got.map(|time| (unix_seconds(time), time.to_string()));
             assert_eq!(
                 got,

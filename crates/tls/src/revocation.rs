@@ -14,13 +14,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use der::asn1::AnyRef;
-use der::{Decode, Tag, Tagged};
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, Error};
 use tokio::sync::Mutex;
+use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
-use crate::certificate::{children, serial_number};
+use crate::certificate::serial_number;
 use crate::error::{FileKind, TlsError};
 use crate::pem::PemFile;
 
@@ -125,30 +124,52 @@ fn parse(file: &PemFile) -> Result<Serials, TlsError> {
 
 /// Reads a `CertificateList` (RFC 5280, section 5.1); `None` if it is anything else.
 fn revoked_serials(der: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let [signed, _algorithm, _signature] = children(AnyRef::from_der(der).ok()?)?[..] else {
-        return None;
-    };
-    let mut fields = children(signed)?.into_iter().peekable();
-    let mut take = |tags: &[Tag]| fields.next_if(|field| tags.contains(&field.tag()));
-    let _version = take(&[Tag::Integer]);
-    let _algorithm = take(&[Tag::Sequence])?;
-    let _issuer = take(&[Tag::Sequence])?;
-    let _this_update = take(&[Tag::UtcTime, Tag::GeneralizedTime])?;
-    let _next_update = take(&[Tag::UtcTime, Tag::GeneralizedTime]);
-    let entries = take(&[Tag::Sequence]).map_or(Some(Vec::new()), children)?;
-    let _extensions = fields.next_if(|field| field.tag().is_context_specific());
-    if fields.next().is_some() {
-        return None;
-    }
-    entries
-        .into_iter()
-        .map(|entry| {
-            let serial = *children(entry)?.first()?;
-            (serial.tag() == Tag::Integer).then(|| without_padding(serial.value()).to_vec())
-        })
-        .collect()
+    let (rest, list) = CertificateRevocationList::from_der(der).ok()?;
+    let entries = list.iter_revoked_certificates();
+    let serials = entries.map(|entry| without_padding(entry.raw_serial()).to_vec());
+    rest.is_empty().then(|| serials.collect())
 }
 
 fn without_padding(serial: &[u8]) -> &[u8] {
     &serial[serial.iter().take_while(|byte| **byte == 0).count()..]
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{
+        CertificateParams, CertificateRevocationListParams, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
+        date_time_ymd,
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_damaged_entry_makes_the_list_invalid_and_not_shorter() {
+        let revoked = |serial: u64| RevokedCertParams {
+            serial_number: serial.into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2021, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked(7), revoked(200)],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let issuer = Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
+        let der = params.signed_by(&issuer).unwrap().der().to_vec();
+        assert_eq!(revoked_serials(&der), Some(vec![vec![7], vec![200]]));
+        for at in 0..der.len() {
+            assert_eq!(revoked_serials(&der[..at]), None, "cut off at {at}");
+            let mut damaged = der.clone();
+            damaged[at] ^= 1;
+            assert!(
+                revoked_serials(&damaged).is_none_or(|serials| serials.len() == 2),
+                "byte {at}"
+            );
+        }
+    }
 }

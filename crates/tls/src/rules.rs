@@ -6,15 +6,11 @@ use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, Error};
+use x509_parser::extensions::GeneralName;
 
-use crate::certificate::common_name;
+use crate::certificate::{common_name, parse};
 use crate::error::{FileKind, TlsError};
-use crate::lenient::LenientCertificate;
 use crate::revocation::RevocationList;
-
-/// The tags of `dNSName` and `iPAddress` in a subjectAltName.
-const DNS_NAME: u8 = 0x82;
-const IP_ADDRESS: u8 = 0x87;
 
 /// Conditions that a certificate must meet, in addition to being signed by the CA. The default has none.
 /// They are checked when a connection opens.
@@ -85,12 +81,7 @@ impl LoadedRules {
             list.check(leaf, rest)?;
         }
         let has_name = |names: &[String]| common_name(leaf).is_some_and(|name| names.contains(&name));
-        let has_host = |hosts: &[String]| {
-            LenientCertificate::parse(leaf).is_some_and(|leaf| {
-                let mut names = leaf.alt_names();
-                names.any(|(tag, name)| hosts.iter().any(|host| matches_host(tag, name, host)))
-            })
-        };
+        let has_host = |hosts: &[String]| names_one_of(leaf, hosts);
         let is_allowed = self.rules.common_names.as_deref().is_none_or(has_name)
             && self.rules.hostnames.as_deref().is_none_or(has_host);
         match is_allowed {
@@ -100,18 +91,34 @@ impl LoadedRules {
     }
 }
 
+fn names_one_of(der: &[u8], hosts: &[String]) -> bool {
+    let Some(certificate) = parse(der) else {
+        return false;
+    };
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else {
+        return false;
+    };
+    let mut names = extension.value.general_names.iter();
+    names.any(|name| hosts.iter().any(|host| matches_host(name, host)))
+}
+
 /// Matches like Go's `VerifyHostname`. Unlike in webpki, `host` may be `*.example.com`, which matches only a
 /// certificate with that same wildcard.
-fn matches_host(tag: u8, name: &[u8], host: &str) -> bool {
-    if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
-        let v4 = <[u8; 4]>::try_from(name).map(IpAddr::from);
-        let named = v4.or_else(|_| <[u8; 16]>::try_from(name).map(IpAddr::from));
-        return tag == IP_ADDRESS && named.is_ok_and(|named| named.to_canonical() == ip.to_canonical());
+fn matches_host(name: &GeneralName<'_>, host: &str) -> bool {
+    match (name, host.trim_matches(['[', ']']).parse::<IpAddr>()) {
+        (&GeneralName::IPAddress(bytes), Ok(ip)) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let named = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            named.is_ok_and(|named| named.to_canonical() == ip.to_canonical())
+        }
+        (GeneralName::DNSName(name), Err(_)) => {
+            let equals = |text: &str| name.eq_ignore_ascii_case(text);
+            let relative = host.strip_suffix('.').unwrap_or(host);
+            let is_covered = relative
+                .split_once('.')
+                .is_some_and(|(label, parent)| !label.is_empty() && equals(&format!("*.{parent}")));
+            equals(host) || equals(relative) || is_covered
+        }
+        _ => false,
     }
-    let equals = |text: &str| name.eq_ignore_ascii_case(text.as_bytes());
-    let relative = host.strip_suffix('.').unwrap_or(host);
-    let is_covered = relative
-        .split_once('.')
-        .is_some_and(|(label, parent)| !label.is_empty() && equals(&format!("*.{parent}")));
-    tag == DNS_NAME && (equals(host) || equals(relative) || is_covered)
 }

@@ -13,7 +13,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
 
-use crate::lenient::{CLIENT_AUTH, LenientCertificate, SERVER_AUTH};
+use crate::lenient::{LenientCertificate, Purpose};
 use crate::rules::LoadedRules;
 
 /// A webpki verifier, with the roots and algorithms that it was built from.
@@ -27,9 +27,9 @@ pub(crate) struct Verifier<V: ?Sized> {
 
 impl<V: ?Sized> Verifier<V> {
     /// Rechecks a certificate that webpki has `rejected`, if it is X.509 version 1 or a leaf marked as a CA.
-    fn recheck(&self, rejected: Error, der: &[u8], purpose: &[u8], now: UnixTime) -> Result<(), Error> {
+    fn recheck(&self, rejected: Error, der: &[u8], purpose: Purpose, now: UnixTime) -> Result<(), Error> {
         let certificate = LenientCertificate::parse(der).filter(|certificate| {
-            (certificate.info.is_v1 || is_ca_used_as_leaf(&rejected))
+            (certificate.is_v1() || is_ca_used_as_leaf(&rejected))
                 && certificate.is_issued_by(&self.roots, self.algorithms.all)
         });
         Ok(certificate.ok_or(rejected)?.check_usable(purpose, now)?)
@@ -42,7 +42,7 @@ pub(crate) fn is_ca_used_as_leaf(error: &Error) -> bool {
 }
 
 fn parse_if_version_1(der: &[u8]) -> Option<LenientCertificate<'_>> {
-    LenientCertificate::parse(der).filter(|certificate| certificate.info.is_v1)
+    LenientCertificate::parse(der).filter(LenientCertificate::is_v1)
 }
 
 impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
@@ -58,7 +58,7 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
             .webpki
             .verify_server_cert(cert, intermediates, name, ocsp, now);
         if let Err(rejected) = verified {
-            self.recheck(rejected, cert, SERVER_AUTH, now)?;
+            self.recheck(rejected, cert, Purpose::Server, now)?;
             // A version 1 certificate fails here, because it cannot name a host.
             verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
         }
@@ -102,7 +102,7 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.webpki.verify_client_cert(cert, intermediates, now);
         if let Err(rejected) = verified {
-            self.recheck(rejected, cert, CLIENT_AUTH, now)?;
+            self.recheck(rejected, cert, Purpose::Client, now)?;
         }
         self.rules.check(cert, intermediates)?;
         Ok(ClientCertVerified::assertion())
@@ -135,7 +135,7 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         match parse_if_version_1(cert) {
             Some(certificate) => verify_tls13_signature_with_raw_key(
                 message,
-                &certificate.public_key.into(),
+                &certificate.public_key().into(),
                 signature,
                 &self.algorithms,
             ),

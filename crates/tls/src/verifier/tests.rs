@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,
-    KeyPair, NameConstraints, date_time_ymd,
+    BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, KeyPair, NameConstraints, date_time_ymd,
 };
 use rustls::pki_types::pem::PemObject;
 
@@ -96,6 +96,26 @@ fn a_leaf_marked_as_a_ca_is_still_checked_for_issuer_dates_name_and_purpose() {
 }
 
 #[test]
+fn an_unknown_extension_is_rejected_only_if_it_is_critical() {
+    let now = UnixTime::now();
+    for is_critical in [false, true] {
+        let mut extension = CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 32473, 1], vec![5, 0]);
+        extension.set_criticality(is_critical);
+        let mut params = marked_as_ca(|_| ());
+        params.custom_extensions.push(extension);
+        let cert = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        assert_eq!(passes(cert.der(), &cert.pem(), now), [!is_critical; 2]);
+
+        // The result must not depend on which of the two faults webpki reports first.
+        let lenient = LenientCertificate::parse(cert.der()).unwrap();
+        assert_eq!(
+            lenient.check_usable(Purpose::Client, now).err(),
+            is_critical.then_some(CertificateError::UnhandledCriticalExtension)
+        );
+    }
+}
+
+#[test]
 fn a_version_1_certificate_is_accepted_only_for_a_client_and_if_valid_and_unchanged() {
     let cert = CertificateDer::from_pem_slice(VERSION_1.as_bytes()).unwrap();
     let ca = &VERSION_1[VERSION_1.rfind("-----BEGIN").unwrap()..];
@@ -139,7 +159,7 @@ fn a_p521_key_signs_certificates_and_handshakes() {
     let der = rustls::pki_types::PrivateKeyDer::Sec1(der.to_vec().into());
     let key = provider().key_provider.load_private_key(der).unwrap();
     let certificate = LenientCertificate::parse(&cert).unwrap();
-    assert_eq!(*key.public_key().unwrap(), *certificate.public_key);
+    assert_eq!(*key.public_key().unwrap(), *certificate.public_key());
     let scheme = SignatureScheme::ECDSA_NISTP521_SHA512;
     let signature = key.choose_scheme(&[scheme]).unwrap().sign(b"message").unwrap();
     let mut mapping = provider().signature_verification_algorithms.mapping.iter();
