@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Draws docs/benchmarks.svg, the README's chart, from the JSON records in this directory.
+"""Draws docs/benchmarks.svg from the JSON records in this directory.
 
 The chart has an opaque background, light or dark as the viewer prefers, so it is readable on any page.
 """

@@ -50,8 +50,9 @@ def main() -> int:
     files = pages.find(ROOT)
     results = {
         f"links in {len(files)} pages": pages.broken_links(ROOT, files),
+        "pages named in code": pages.missing_pages(ROOT),
         "benchmark chart": stale_chart(),
-        "README commands": readme.run(ROOT / "README.md", binary),
+        "README commands": readme.run([ROOT / "README.md", ROOT / "docs/etcd/compatibility.md"], binary),
     }
     for name, problems in results.items():
         print(f"{'FAILED' if problems else 'ok'}: {name}")

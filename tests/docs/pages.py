@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 from collections import Counter
 from pathlib import Path
 from urllib.parse import unquote
@@ -62,3 +63,10 @@ def broken_links(root: Path, files: list[Path]) -> list[str]:
                 line = text.count("\n", 0, match.start()) + 1
                 problems.append(f"{file.relative_to(root)}:{line}: {link} {problem}")
     return problems
+
+
+def missing_pages(root: Path) -> list[str]:
+    """Reports pages that a message, a comment or a shipped file names, and that do not exist."""
+    command = ["git", "grep", "-InoE", r"(tests/)?docs/[A-Za-z/-]+\.md", "--", ":!*.md"]
+    mentions = subprocess.check_output(command, cwd=root, text=True).splitlines()
+    return [f"{mention} does not exist" for mention in mentions if not (root / mention.rpartition(":")[2]).exists()]

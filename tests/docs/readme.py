@@ -1,4 +1,4 @@
-"""Runs the commands in the README's `sh` blocks, in order, in a temporary directory.
+"""Runs the commands in the `sh` blocks of the README and of pages that continue it, in order, in a temporary directory.
 
 Each must exit with 0, and print TEXT if it ends with the comment `# prints: TEXT`. Four kinds need more:
 
@@ -152,11 +152,11 @@ class Shell:
             server.finish()
 
 
-def run(readme: Path, binary: Path) -> list[str]:
+def run(files: list[Path], binary: Path) -> list[str]:
     """Runs the commands up to the first failure, and reports that."""
-    listed = commands(readme)
+    listed = [command for file in files for command in commands(file)]
     if not any(command.startswith("quorate ") for command, _ in listed):
-        return ["the README has no sh block with a quorate command"]
+        return ["no page has an sh block with a quorate command"]
     etcdctl = shutil.which("etcdctl", path=os.environ.get("QUORATE_ETCD_BIN"))
     if not etcdctl:
         return ["etcdctl was not found; run tests/etcd/install DIR and set QUORATE_ETCD_BIN to DIR/usr/bin"]
