@@ -19,10 +19,12 @@ use crate::phases::{self, now};
 const RESPONSES_MIN: usize = 10;
 
 pub(crate) async fn run(context: &ClientContext) -> Result<(), Error> {
-    let channel = context.client(CALL_TIMEOUT)?.leader_channel().with_request_ids();
+    let client = context.client(CALL_TIMEOUT)?;
+    let (channel, leader) = (client.leader_channel().with_request_ids(), client.leader());
     let (mut positions, mut revealed) = (BTreeSet::new(), 0);
     while now() < phases::load_end() {
         let (before, must_succeed) = (revealed, now() >= recovery_deadline());
+        let leader_before = leader.borrow().clone();
         let change = || call(channel.clone(), entropy::random_u64());
         let abandoned = timeout(random_ms(1, 30), change());
         let (abandoned, endless, results) = tokio::join!(
@@ -30,14 +32,21 @@ pub(crate) async fn run(context: &ClientContext) -> Result<(), Error> {
             call(channel.clone(), ENDLESS),
             join_all((0..3).map(|_| change()))
         );
-        match endless {
+        // Leadership is also transferred after the faults have ended.
+        let has_new_leader = *leader.borrow() != leader_before;
+        let explain = |status: Status| {
+            resent_rejection(&status)
+                .filter(|_| has_new_leader)
+                .unwrap_or(status)
+        };
+        match endless.map_err(explain) {
             Err(status) if status.code() == Code::FailedPrecondition && status.message().contains(METHOD) => {
             }
             Err(status) if !must_succeed && can_follow_a_fault(&status) => {}
             other => context.violation(format!("a call with an endless closure returned {other:?}")),
         }
         for result in results.into_iter().chain(abandoned) {
-            let (position, is_right) = match result {
+            let (position, is_right) = match result.map_err(explain) {
                 Ok(position) => (position, positions.insert(position) && position > before),
                 Err(status) if status.code() == Code::OutOfRange => {
                     let position = status.message().parse().expect("a position");
@@ -67,6 +76,20 @@ pub(crate) async fn run(context: &ClientContext) -> Result<(), Error> {
         context.violation("the program acknowledged too few calls: the run tested too little");
     }
     Ok(())
+}
+
+/// The handler's own error, if it has rejected a resent call. The client reports that as `UNAVAILABLE`, because
+/// the first attempt may still commit.
+fn resent_rejection(status: &Status) -> Option<Status> {
+    let (rejection, _outcome) = status
+        .message()
+        .strip_prefix("the resent call was rejected: ")?
+        .rsplit_once("; ")?;
+    match rejection.split_once(", ")? {
+        ("OutOfRange", message) => Some(Status::out_of_range(message)),
+        ("FailedPrecondition", message) => Some(Status::failed_precondition(message)),
+        _ => None,
+    }
 }
 
 fn can_follow_a_fault(status: &Status) -> bool {
