@@ -1,6 +1,6 @@
 //! How far a worker is trusted. That limits what it takes from others, but only ranks it for work without an owner.
 
-use quorate_coordinator::{Fault, WorkKind, WorkState, WorkerHealth, backoff_end};
+use quorate_coordinator::{Fault, WorkItemId, WorkKind, WorkState, WorkerHealth, backoff_end};
 use quorate_types::LogTime;
 
 use crate::workers::LiveWorker;
@@ -63,10 +63,7 @@ impl LiveWorker {
             return self.count(kind) < FIRST_ALLOWANCE << (self.working_ms(now) / 1_000).min(32);
         }
         self.arriving == 0
-            && !self
-                .trials
-                .iter()
-                .any(|(tried, _)| *tried == kind && self.faults_in(kind).is_some())
+            && !(self.has_ready_trial(kind) && self.faults_in(kind).is_some())
             && self
                 .doubted_until
                 .is_none_or(|at| now >= at && self.count(kind) == 0)
@@ -82,6 +79,24 @@ impl LiveWorker {
                 || self
                     .progress
                     .is_some_and(|progress| now.0.saturating_sub(progress.busy_since.0) < NEW_WORKER_WAIT_MS))
+    }
+
+    /// Whether the item has timed out on this worker, and the worker has not cleared its record.
+    pub(crate) fn has_hung_on(&self, kind: WorkKind, state: &WorkState) -> bool {
+        let failure = state.failure_on(&self.profile.name);
+        self.faults_in(kind).is_some() && failure.is_some_and(|failure| failure.fault == Fault::Hung)
+    }
+
+    /// Whether this run will clear the worker's record if it lasts. No optional move may end it.
+    pub(crate) fn is_on_trial_with(&self, work: WorkItemId) -> bool {
+        self.has_ready_trial(work.kind())
+            && self
+                .faults_in(work.kind())
+                .is_some_and(|faults| faults.trial() == Some(work))
+    }
+
+    pub(crate) fn has_ready_trial(&self, kind: WorkKind) -> bool {
+        self.trials.iter().any(|(tried, _)| *tried == kind)
     }
 
     /// When the item last failed on this worker. One crash says nothing about the two.

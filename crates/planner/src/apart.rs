@@ -6,7 +6,7 @@ use quorate_coordinator::{Fault, LoadCrashes, WorkItemId, WorkKind, WorkState};
 use quorate_types::LogTime;
 
 use crate::context::Context;
-use crate::selection::Choice;
+use crate::selection::{Choice, FAILURES_BEFORE_LAST_RESORT};
 use crate::state::{LoadGroup, PlannerState};
 use crate::workers::LiveWorker;
 
@@ -31,14 +31,16 @@ pub(crate) fn choose_worker(
 
     let mut candidates = context.eligible_workers(work);
     let (kind, live) = (work.kind(), &context.workers.live);
-    if candidates
-        .iter()
-        .any(|index| is_worth_waiting_for(&live[*index], kind))
-    {
+    let loads_others = |worker: &LiveWorker| worker.succeeded_at(kind) > item.failing_since;
+
+    // If the preferred workers load nothing, they may be the broken ones, and the others may have been repaired.
+    let doubts_workers = loads.count >= FAILURES_BEFORE_LAST_RESORT && !loads.others_loaded;
+    let is_promising =
+        |worker: &LiveWorker| is_worth_waiting_for(worker, kind) && (!doubts_workers || loads_others(worker));
+    if candidates.iter().any(|index| is_promising(&live[*index])) {
         candidates.retain(|index| is_worth_waiting_for(&live[*index], kind));
     }
 
-    let loads_others = |worker: &LiveWorker| worker.succeeded_at(kind) > item.failing_since;
     let group_size = |worker: &LiveWorker| {
         state
             .load_groups
@@ -65,7 +67,7 @@ pub(crate) fn choose_worker(
                 !loads_others(worker),
                 worker.cannot_load(kind),
                 group_size(worker),
-                worker.last_failed(item),
+                last_failed(worker, item, live),
             )
         });
     let Some(index) = best else {
@@ -81,6 +83,16 @@ pub(crate) fn choose_worker(
         group.size_max = group.size_max.min(size_max(&live[index], loads));
     }
     Choice::Worker(index)
+}
+
+/// A worker that may be a crashed one under a new name inherits the item's last failure on a worker that has left.
+fn last_failed(worker: &LiveWorker, item: &WorkState, live: &[LiveWorker]) -> Option<LogTime> {
+    let has_left = |name: &str| live.iter().all(|other| other.profile.name != name);
+    let inherited = worker.doubted_until.and_then(|_| {
+        let failure = item.failed_on.iter().rfind(|failure| has_left(&failure.worker))?;
+        Some(failure.last_at)
+    });
+    worker.last_failed(item).max(inherited)
 }
 
 /// A worker that has only crashed may be a victim of these items. A build can afford to wait for a better one.

@@ -230,6 +230,9 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
         if work_state.stays_until > context.now || next_copy_at(work, &work_state) > context.now {
             continue;
         }
+        if context.workers.live[from].is_on_trial_with(work) {
+            continue;
+        }
         let Some(to) = better_worker(context, work, &work_state, from) else {
             continue;
         };

@@ -13,8 +13,8 @@ use crate::admission::SHORT_QUEUE;
 use crate::context::{Context, ReplicaMembership, ReplicaSplit};
 use crate::workers::LiveWorker;
 
-/// After this many errors, an item also tries the workers that it would otherwise avoid.
-const FAILURES_BEFORE_LAST_RESORT: u32 = 3;
+/// After this many errors, or crashes while it loads, an item also tries the workers that it would otherwise avoid.
+pub(crate) const FAILURES_BEFORE_LAST_RESORT: u32 = 3;
 /// Below feature level 11, an item does not record where it has failed, and rotates among this many workers.
 const RETRY_WORKERS_MAX: usize = 4;
 
@@ -136,10 +136,12 @@ impl Context<'_> {
         // A task frees its slot, so a better worker is worth the wait.
         for index in eligible().filter(|index| kind.is_task() || has_slot(index)) {
             let worker = &live[index];
-            let is_last_resort = worker.is_last_resort(kind);
+            // Another hang costs a whole deadline, so a sick worker, which may have been repaired, is no worse.
+            let has_hung = worker.has_hung_on(kind, state);
+            let is_last_resort = has_hung || worker.is_last_resort(kind);
             let cost = (
                 is_last_resort && !tries_all,
-                !tries_all && worker.is_sick(kind),
+                !tries_all && (has_hung || worker.is_sick(kind)),
                 is_busy(index) && !kind.is_task(),
                 worker
                     .last_failed(state)
@@ -202,7 +204,7 @@ impl Context<'_> {
         let index = self.choose_worker(work, state)?;
         let (worker, now) = (&self.workers.live[index], self.now);
         let has_failed_move = state.failing_since.is_none() && worker.has_just_failed(state, now);
-        let has_ready_trial = worker.trials.iter().any(|(kind, _)| *kind == work.kind());
+        let has_ready_trial = worker.has_ready_trial(work.kind());
         let is_working = worker
             .faults_in(work.kind())
             .map_or(worker.doubted_until.is_some(), |faults| {

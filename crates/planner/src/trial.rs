@@ -48,12 +48,11 @@ fn start_trial(context: &mut Context<'_>, state: &mut PlannerState, to: usize, k
     for from in sources {
         let source = &context.workers.live[from];
         let (from, epoch) = (source.id, source.profile.epoch);
-        let assignments = image.assignments_of_kind(from, kind, None).take(CANDIDATES_MAX);
-        for (work, work_state) in movable(
-            context,
-            state,
-            assignments.filter(|assignment| assignment.is_held(epoch)),
-        ) {
+        let assignments = image
+            .assignments_of_kind(from, kind, None)
+            .take(CANDIDATES_MAX)
+            .filter(|run| run.is_held(epoch) && !source.is_on_trial_with(run.work));
+        for (work, work_state) in movable(context, state, assignments) {
             let split = context.replica_split_for(work);
             if work_state.stays_until <= now
                 && !context.workers.live[to].has_just_failed(&work_state, now)

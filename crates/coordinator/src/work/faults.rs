@@ -79,6 +79,11 @@ impl WorkerFaults {
         self.crashes == 1 && self.failed_trials <= 1
     }
 
+    /// The item of the worker's latest trial.
+    pub fn trial(&self) -> Option<WorkItemId> {
+        self.trial
+    }
+
     /// When the current trial will have lasted; `None` unless it still runs.
     pub(crate) fn proven_at(&self, rows: &impl Rows) -> Option<LogTime> {
         let work = self.trial?;

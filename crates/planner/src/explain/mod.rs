@@ -343,7 +343,7 @@ fn why_it_stays(context: &mut Context<'_>, work: WorkItemId, work_state: &WorkSt
     if is_paused {
         return "It stays there because balancing is paused.".to_owned();
     }
-    if is_failing(work_state) {
+    if is_failing(work_state) || context.workers.live[index].is_on_trial_with(work) {
         return "It stays there until this attempt has ended.".to_owned();
     }
     let Some(to) = better_worker(context, work, work_state, index) else {
