@@ -81,10 +81,10 @@ impl LiveWorker {
                     .is_some_and(|progress| now.0.saturating_sub(progress.busy_since.0) < NEW_WORKER_WAIT_MS))
     }
 
-    /// Whether the item has timed out on this worker, and the worker has not cleared its record.
-    pub(crate) fn has_hung_on(&self, kind: WorkKind, state: &WorkState) -> bool {
+    /// Whether the item has timed out on this worker.
+    pub(crate) fn has_timed_out(&self, state: &WorkState) -> bool {
         let failure = state.failure_on(&self.profile.name);
-        self.faults_in(kind).is_some() && failure.is_some_and(|failure| failure.fault == Fault::Hung)
+        failure.is_some_and(|failure| failure.fault == Fault::Hung)
     }
 
     /// Whether this run will clear the worker's record if it lasts. No optional move may end it.

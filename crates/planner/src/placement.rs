@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::{CollectionId, Fault, WorkCommand, WorkItemId, WorkKind, WorkState};
+use quorate_coordinator::{
+    CollectionId, Fault, UnassignedWork, WorkCommand, WorkItemId, WorkKind, WorkState,
+};
 
 use crate::context::Context;
 use crate::selection::Choice;
@@ -14,6 +16,7 @@ use crate::{apart, containment, verdicts};
 /// Bounds the writes that an outage causes.
 const RETRIES_PER_SECOND: u64 = 5_000;
 const REFUSED_MAX: u32 = 64;
+const LOOKAHEAD_MAX: usize = 16;
 
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
     let (image, now, mut refused) = (context.image, context.now, 0);
@@ -63,6 +66,7 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
 
         match choose(context, state, item.work, &work_state) {
             Choice::WaitUntil(time) => context.run_again_at(time),
+            Choice::Worker(to) if kind.is_task() && yields_slot(context, item, &work_state, to) => {}
             Choice::Worker(to) => {
                 context.assign(item.work, None, to, work_state.weight);
                 state.retries.1 += u64::from(item.lane > 0);
@@ -84,6 +88,25 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             Choice::NoWorker => return,
         }
     }
+}
+
+/// A build that has timed out on a node lets those go first that have only timed out elsewhere. They may be the
+/// victims of a node that hangs, and another timeout would block the slot for many minutes.
+fn yields_slot(context: &mut Context<'_>, build: UnassignedWork, state: &WorkState, to: usize) -> bool {
+    let (image, now) = (context.image, context.now);
+    if !context.workers.live[to].has_timed_out(state) {
+        return false;
+    }
+    let later = image.unassigned_work_after(build.work.kind(), Some(build));
+    let mut due = later.take(LOOKAHEAD_MAX).filter(|other| other.free_at <= now);
+    due.any(|other| {
+        image.work_state(other.work).is_some_and(|state| {
+            state.last_fault() == Some(Fault::Hung)
+                && !state.is_throttled()
+                && !context.workers.live[to].has_timed_out(&state)
+                && context.choose_worker(other.work, &state) == Some(to)
+        })
+    })
 }
 
 fn has_new_verdict(context: &Context<'_>, item: WorkItemId) -> bool {

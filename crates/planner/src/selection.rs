@@ -137,7 +137,7 @@ impl Context<'_> {
         for index in eligible().filter(|index| kind.is_task() || has_slot(index)) {
             let worker = &live[index];
             // Another hang costs a whole deadline, so a sick worker, which may have been repaired, is no worse.
-            let has_hung = worker.has_hung_on(kind, state);
+            let has_hung = worker.has_timed_out(state) && worker.faults_in(kind).is_some();
             let is_last_resort = has_hung || worker.is_last_resort(kind);
             let cost = (
                 is_last_resort && !tries_all,
