@@ -177,8 +177,7 @@ impl Attempt<'_> {
     }
 
     fn may_be_faster(&self, peer: &LiveWorker) -> bool {
-        let failure = self.item.failure_on(&peer.profile.name);
-        let hung_there = failure.is_some_and(|failure| failure.fault == Fault::Hung);
+        let hung_there = peer.has_timed_out(self.item);
         let is_new = peer.profile.opened_at > self.run.ordered_at;
         let is_untried = !hung_there && (self.timeouts() < TIMEOUTS_MAX || is_new);
         is_untried || (peer.is_proven(self.kind) && self.worker.keeps_failing())
