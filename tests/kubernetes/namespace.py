@@ -185,6 +185,9 @@ class Namespace:
         """Evicts a pod as `kubectl drain` does: as soon as the disruption budget allows it."""
         eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}).encode()
         path = f"/api/v1/namespaces/{self.name}/pods/{name}/eviction"
+        # The log is deleted with the pod.
+        with (self.directory / f"{name}-evicted.txt").open("ab") as log:
+            self.start("kubectl", "-n", self.name, "logs", name, "--follow", "--timestamps", stdout=log, stderr=log)
 
         def evicted():
             try:
