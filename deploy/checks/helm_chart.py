@@ -59,6 +59,8 @@ REJECTED = {
     "extraVolumes[0].name=data": "is taken",
     "extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a": "not in extraVolumes",
     "extraVolumes[0].name=a,extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/var/lib/quorate/data/": "would hide",
+    "stopDelaySeconds=-1": "stopDelaySeconds",
+    "stopDelaySeconds=15s": "stopDelaySeconds",
     "storage.size=20": "size",
     "resources.limits.memory=2": "memory",
     "backup.keep=0": "keep",
@@ -175,6 +177,18 @@ def leader_priorities() -> Iterator[str]:
         yield f"--set leaderPriorities={{2,0,-1}} gives {values}"
 
 
+def stop_delay() -> Iterator[str]:
+    """`null` unsets the value, as an upgrade with --reuse-values does."""
+    default = yaml.safe_load((CHART / "values.yaml").read_text())["stopDelaySeconds"]
+    for value, delay in {"null": default, "0": 0, "100": 100}.items():
+        spec = stateful_set(render([f"--set=stopDelaySeconds={value},terminationGracePeriodSeconds=40"]))
+        pod = spec["template"]["spec"]
+        hook = {"preStop": {"exec": {"command": ["sleep", str(delay)]}}} if delay else None
+        found = (pod["containers"][0].get("lifecycle"), pod["terminationGracePeriodSeconds"])
+        if found != (hook, delay + 40):
+            yield f"stopDelaySeconds={value} gives {found}"
+
+
 def assigned_user() -> Iterator[str]:
     for is_fixed in (True, False):
         objects = render([*FEATURES["restore, TLS and auth"], f"--set=fixedUser={is_fixed}"])
@@ -220,6 +234,7 @@ CHECKS = {
     "helm template prints no hook for the continuous reconciler": plain_manifests,
     "a nested setting overrides the flat one": nested_settings,
     "each pod gets its leader priority": leader_priorities,
+    "the stop delay takes no time from a graceful stop": stop_delay,
     "the fixed user can be removed": assigned_user,
     "a rollback starts no restore": rollback_hooks,
     "only the replicas run a user's command": own_command,

@@ -129,7 +129,8 @@ def consistent(report, name, documents):
         wrong("QUORATE_REPLICAS" not in each, "a list of replicas stands beside their domain")
         data = Path(each["QUORATE_DATA_DIR"])
         wrong(data.parent in map(Path, mounts.values()), f"{data} is not directly in a volume")
-        stop = STOP_SECONDS + int(each.get("QUORATE_DRAIN_MS", "5000")) / 1000
+        _, delay = container["lifecycle"]["preStop"]["exec"]["command"]
+        stop = int(delay) + STOP_SECONDS + int(each.get("QUORATE_DRAIN_MS", "5000")) / 1000
         wrong(pod["terminationGracePeriodSeconds"] > stop, "a stop may be cut short")
     return replicas
 

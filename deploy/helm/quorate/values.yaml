@@ -62,7 +62,11 @@ fixedUser: true
 # be left with only stale addresses.
 minReadySeconds: 30
 
-# A graceful stop can take 25 seconds plus settings.drain_ms.
+# A pod that is evicted or deleted keeps serving this long before its replica gets SIGTERM. With less, a node drain can cost
+# etcd clients their leases. The image must have the program `sleep`.
+stopDelaySeconds: 15
+
+# The time from SIGTERM to SIGKILL; the chart adds stopDelaySeconds. A graceful stop can take 25 seconds plus settings.drain_ms.
 terminationGracePeriodSeconds: 60
 
 # Set secretName or certManager.issuerRef to turn TLS on.

@@ -291,7 +291,8 @@ spec:
     spec:
       serviceAccountName: quorate
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      # Kubernetes counts the preStop hook as part of this period.
+      terminationGracePeriodSeconds: 75
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -354,6 +355,11 @@ spec:
             - {name: peers, containerPort: 2380}
             - {name: liveness, containerPort: 2382}
             - {name: http, containerPort: 9091}
+          # The replica keeps serving while Services, DNS and clients catch up. Kubernetes 1.29 has no `sleep` action by default.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, "15"]
           # Five minutes to load the snapshot and replay the log.
           startupProbe:
             httpGet: {path: /livez, port: http}

@@ -1,6 +1,8 @@
 {{- $name := include "quorate.name" . }}
 {{- $tls := include "quorate.tlsSecret" . }}
 {{- $rebuild := include "quorate.rebuildKey" . }}
+{{- /* `helm upgrade --reuse-values` from 0.6.0 leaves the value unset. */}}
+{{- $stopDelay := hasKey .Values "stopDelaySeconds" | ternary .Values.stopDelaySeconds 15 | int }}
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9091" "prometheus.io/path" "/metrics" }}
 {{- $annotations = mergeOverwrite $annotations .Values.podAnnotations }}
 {{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild" $rebuild }}{{ end }}
@@ -38,7 +40,8 @@ spec:
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      # Kubernetes counts the preStop hook as part of this period.
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default 30 | add $stopDelay }}
       {{- include "quorate.pod" . | nindent 6 }}
       {{- if .Values.placement.separateNodes }}
       affinity:
@@ -153,6 +156,13 @@ spec:
             - {name: peers, containerPort: 2380}
             - {name: liveness, containerPort: 2382}
             - {name: http, containerPort: 9091}
+          {{- if $stopDelay }}
+          # The replica keeps serving while Services, DNS and clients catch up. Kubernetes 1.29 has no `sleep` action by default.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, {{ $stopDelay | quote }}]
+          {{- end }}
           # Five minutes to load the snapshot and replay the log.
           startupProbe:
             httpGet: {path: /livez, port: http}
