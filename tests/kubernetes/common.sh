@@ -4,7 +4,7 @@ cd "$(dirname "$0")/../.."
 source .ci/common.sh
 
 need_kubernetes
-need openssl=openssl strip=binutils
+need openssl=openssl pkill=procps strip=binutils
 python_packages grpcio grpcio==1.86.0 grpcio-tools==1.86.0
 conda_package kubernetes-helm=4
 

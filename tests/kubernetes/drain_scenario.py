@@ -1,8 +1,9 @@
-"""A drain of all nodes, seen by clients whose DNS cache never gets the new pods' addresses."""
+"""A drain of all nodes, seen by clients whose DNS cache never gets the new pods' addresses, on a node whose Services lag."""
 
 import os
 import socket
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 from release import Release
@@ -11,6 +12,12 @@ from workload import SESSION_TTL_S, Workload
 from clients import Access, Etcdctl
 
 PODS = [f"quorate-{n}" for n in range(3)]
+# How late kube-proxy learns of an eviction.
+SERVICE_LAG_S = 3
+# Well below the 20 s for which gRPC waits if an address does not respond.
+SHORT_TTL_S = 8
+# Each client of the common Service reaches a random pod, so one alone could miss a fault.
+COMMON_SERVICE_CLIENTS = 10
 
 
 def drain(namespace):
@@ -31,15 +38,51 @@ def drain(namespace):
 
     with load, load.no_failed_call():
         session_at_pods = load.start_session(etcdctl(pod_hosts))
-        old, start = namespace.pods, time.monotonic()
+        endpoints = [service_hosts] + [[f"quorate.{namespace.name}.svc"]] * COMMON_SERVICE_CLIENTS
+        short_sessions = [(hosts, load.start_session(etcdctl(hosts), SHORT_TTL_S)) for hosts in endpoints]
+        start = time.monotonic()
         for pod in PODS:
-            namespace.evict(pod)
-            namespace.wait_ready(3, replaced=[old[pod]])
+            replace_while_services_lag(namespace, pod)
         namespace.notes.append(f"the drain took {time.monotonic() - start:.0f} s")
         # A session that is no longer renewed ends within this time.
         time.sleep(SESSION_TTL_S + 5)
+        lost = [hosts for hosts, session in short_sessions if session.poll() is not None]
+        assert not lost, f"the clients of these addresses lost their sessions: {lost}"
         # Otherwise the other clients' success would show nothing.
         namespace.wait("the client of the pods' names has lost its session", lambda: session_at_pods.poll() is not None)
+
+
+def replace_while_services_lag(namespace, name):
+    """Evicts a pod. The Services learn late that it is terminating, and again late that its address is gone."""
+    old = namespace.pods[name]
+    namespace.wait(f"the common Service reaches {name}", lambda: common_service_reaches(namespace, old.ip))
+
+    def new_pod_runs():
+        pod = namespace.pods.get(name)
+        return pod and pod.uid != old.uid and pod.ip
+
+    with frozen_services(namespace):
+        namespace.evict(name)
+        time.sleep(SERVICE_LAG_S)
+    namespace.wait(f"the common Service has dropped {name}", lambda: not common_service_reaches(namespace, old.ip))
+    with frozen_services(namespace):
+        namespace.wait(f"a new {name} runs", new_pod_runs)
+    namespace.wait_ready(3, replaced=[old])
+
+
+@contextmanager
+def frozen_services(namespace):
+    """Suspends kube-proxy, for all namespaces. The node has its own PID namespace, so no other process matches."""
+    namespace.run("pkill", "-STOP", "--exact", "kube-proxy")
+    try:
+        yield
+    finally:
+        namespace.run("pkill", "-CONT", "--exact", "kube-proxy")
+
+
+def common_service_reaches(namespace, ip):
+    rules = namespace.run("iptables", "-t", "nat", "-S").decode()
+    return f"{namespace.name}/quorate:clients -> {ip}:2379" in rules
 
 
 def freeze_dns(namespace, hosts):

@@ -27,6 +27,8 @@ BY_NAME = {scenario.__name__.replace("_", "-"): scenario for scenario in SCENARI
 DEFAULT = list(BY_NAME)
 # It has a stage of its own.
 BY_NAME["memory"] = memory_scenario.memory
+# It suspends kube-proxy, which would disturb another scenario.
+RUNS_ALONE = "drain"
 
 
 def passes(name, directory):
@@ -54,8 +56,14 @@ def main():
     arguments = parser.parse_args()
     if unknown := set(arguments.scenarios) - set(BY_NAME):
         parser.error(f"there is no scenario {min(unknown)}; choose from: {' '.join(BY_NAME)}")
+    names = arguments.scenarios or DEFAULT
+
+    def run(name):
+        return passes(name, arguments.logs / name)
+
+    results = [run(name) for name in names if name == RUNS_ALONE]
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        results = list(pool.map(lambda name: passes(name, arguments.logs / name), arguments.scenarios or DEFAULT))
+        results += pool.map(run, [name for name in names if name != RUNS_ALONE])
     print(f"{sum(results)} of {len(results)} scenarios passed")
     return 0 if all(results) else 1
 

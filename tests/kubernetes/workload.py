@@ -91,9 +91,9 @@ class Workload:
 
         self.namespace.wait("all clients write", lambda: writers() == set(self._writers))
 
-    def start_session(self, etcdctl):
+    def start_session(self, etcdctl, ttl_s=SESSION_TTL_S):
         """Grants a lease. Returns the process that keeps it alive, which exits when it has lost the lease."""
-        lease = etcdctl.call("lease", "grant", str(SESSION_TTL_S))["ID"]
+        lease = etcdctl.call("lease", "grant", str(ttl_s))["ID"]
         return self.namespace.start(
             *etcdctl.command, "lease", "keep-alive", f"{lease:x}", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )
