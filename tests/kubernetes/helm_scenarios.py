@@ -180,9 +180,10 @@ def chart_0_2_0(namespace):
     release.chart = CHART
     with Workload(namespace) as load, load.no_failed_call():
         old = namespace.pods
-        release.upgrade()
+        # Only a new pod can get the stop delay. Nothing else in the chart may restart one.
+        release.upgrade("stopDelaySeconds=0")
         assert namespace.pods == old, "the new chart alone restarted a pod"
-        release.upgrade(*NEW_IMAGE)
+        release.upgrade(*NEW_IMAGE, "stopDelaySeconds=15")
         namespace.wait_ready(3, replaced=old.values())
         release.test()
         release.back_up("second")
