@@ -143,7 +143,7 @@ spec:
   ports:
     - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
 ---
-# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+# One replica's address, which outlasts its pod. After a drain, DNS caches can still have the old address of every pod.
 apiVersion: v1
 kind: Service
 metadata:
@@ -160,7 +160,7 @@ spec:
   ports:
     - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
 ---
-# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+# One replica's address, which outlasts its pod. After a drain, DNS caches can still have the old address of every pod.
 apiVersion: v1
 kind: Service
 metadata:
@@ -177,7 +177,7 @@ spec:
   ports:
     - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
 ---
-# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+# One replica's address, which outlasts its pod. After a drain, DNS caches can still have the old address of every pod.
 apiVersion: v1
 kind: Service
 metadata:

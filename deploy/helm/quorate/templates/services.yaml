@@ -29,7 +29,7 @@ spec:
 {{- /* Three are enough for five replicas too, of which only two may fail. */}}
 {{- range until 3 }}
 ---
-# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+# One replica's address, which outlasts its pod. After a drain, DNS caches can still have the old address of every pod.
 apiVersion: v1
 kind: Service
 metadata:
