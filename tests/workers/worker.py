@@ -70,9 +70,7 @@ def stay_busy():
     asyncio.get_running_loop().call_soon(stay_busy)
 
 
-async def main(pool, name, ttl_ms, mode):
-    if "busy" in sys.argv[5:]:
-        stay_busy()
+async def work(pool, name, ttl_ms, mode):
     timeout = 1 if "stop-timeout" in sys.argv[5:] else None
     async with LeaderChannel.from_env() as channel:
         options = {"stop_timeout": timeout, "zone": os.environ.get("ZONE", "")}
@@ -81,6 +79,12 @@ async def main(pool, name, ttl_ms, mode):
         asyncio.get_running_loop().add_signal_handler(signal.SIGINT, asyncio.current_task().cancel)
         with contextlib.suppress(asyncio.CancelledError):
             await (worker.run_prepared(prepare) if "prepares" in sys.argv[5:] else worker.run(handle))
+
+
+async def main(pool, names, ttl_ms, mode):
+    if "busy" in sys.argv[5:]:
+        stay_busy()
+    await asyncio.gather(*(work(pool, name, ttl_ms, mode) for name in names.split(",")))
 
 
 if __name__ == "__main__":

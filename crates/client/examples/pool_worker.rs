@@ -1,13 +1,14 @@
 //! A pool worker that prints when each item starts and stops. The payload selects how the item behaves.
 //!
 //! Usage: `pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout|prepares]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
-//! `QUORATE_USER` say. SIGTERM drains it, and SIGINT closes it.
+//! `QUORATE_USER` say. SIGTERM drains it, and SIGINT closes it. With `NAME,NAME,...` it runs several workers, each with its own client.
 
 use std::env;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use quorate_client::{Client, Credentials, HandlerError, Item, ItemCopy, TlsFiles, Worker};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -84,12 +85,24 @@ fn connect() -> Result<Client, HandlerError> {
 
 async fn run() -> Result<(), HandlerError> {
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let [pool, name, ttl_ms, mode, rest @ ..] = &arguments[..] else {
+    let [pool, names, ttl_ms, mode, rest @ ..] = &arguments[..] else {
         return Err("usage: pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout|prepares]".into());
     };
+    let ttl = Duration::from_millis(ttl_ms.parse()?);
+    try_join_all(names.split(',').map(|name| work(pool, name, ttl, mode, rest))).await?;
+    Ok(())
+}
+
+async fn work(
+    pool: &str,
+    name: &str,
+    ttl: Duration,
+    mode: &str,
+    rest: &[String],
+) -> Result<(), HandlerError> {
     let is_broken = rest == ["broken"];
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let mut builder = Worker::pool(&connect()?, pool, name).ttl(Duration::from_millis(ttl_ms.parse()?));
+    let mut builder = Worker::pool(&connect()?, pool, name).ttl(ttl);
     if mode == "strict" {
         builder = builder.strict();
     }

@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -16,19 +18,35 @@ import (
 )
 
 func main() {
-	conn, err := quorate.NewConnFromEnv(quorate.Config{})
-	check(err)
 	if len(os.Args) == 3 && os.Args[2] == "policy" {
-		changePolicy(conn.Pool(os.Args[1]))
+		changePolicy(connect().Pool(os.Args[1]))
 		return
 	}
 	if len(os.Args) == 3 {
-		callPool(conn.Pool(os.Args[1]), os.Args[2])
+		callPool(connect().Pool(os.Args[1]), os.Args[2])
 		return
 	}
+	var workers sync.WaitGroup
+	for _, name := range strings.Split(os.Args[2], ",") {
+		workers.Add(1)
+		go func() {
+			defer workers.Done()
+			work(connect(), name)
+		}()
+	}
+	workers.Wait()
+}
+
+func connect() *quorate.Conn {
+	conn, err := quorate.NewConnFromEnv(quorate.Config{})
+	check(err)
+	return conn
+}
+
+func work(conn *quorate.Conn, name string) {
 	ttl, err := time.ParseDuration(os.Args[3] + "ms")
 	check(err)
-	worker := quorate.Worker{Pool: os.Args[1], Name: os.Args[2], TTL: ttl, Strict: os.Args[4] == "strict", Zone: os.Getenv("ZONE")}
+	worker := quorate.Worker{Pool: os.Args[1], Name: name, TTL: ttl, Strict: os.Args[4] == "strict", Zone: os.Getenv("ZONE")}
 	if os.Getenv("LEAVES_AT_ONCE") == "" {
 		worker.DrainTimeout = 30 * time.Second
 	}
