@@ -1,6 +1,7 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -33,7 +34,9 @@ type call struct {
 	// Set by the first attempt whose outcome is unknown.
 	resendUntil time.Time
 	delay       time.Duration
-	lastError   error
+	// The limit of the delay, if it is not retryMax.
+	delayMax  time.Duration
+	lastError error
 }
 
 // An attempt's context carries the token, and ends with the call or the route.
@@ -136,7 +139,7 @@ func (c *call) followRedirect(trailer metadata.MD) {
 
 // backOff does not delay an attempt on another route.
 func (c *call) backOff(failed *route, err error) {
-	c.lastError, c.delay = err, min(max(2*c.delay, retryMin), retryMax)
+	c.lastError, c.delay = err, min(max(2*c.delay, retryMin), cmp.Or(c.delayMax, retryMax))
 	sleep(c.ctx, jitter(c.delay), failed.ctx.Done())
 }
 

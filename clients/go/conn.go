@@ -18,6 +18,9 @@ import (
 // Enough for the largest page of a listing.
 const responseBytesMax = 64 << 20
 
+// Without fixed windows, gRPC measures the bandwidth with a ping after each message of an idle connection.
+const streamWindowBytes, connectionWindowBytes = 4 << 20, 16 << 20
+
 // Conn sends each call to the leader. It is safe for concurrent use.
 //
 // A call waits for a leader until its context ends, and is resent if it was not executed. When the leader changes, the
@@ -49,6 +52,8 @@ func NewConn(config Config) (*Conn, error) {
 	}
 	options := append([]grpc.DialOption{
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(responseBytesMax)),
+		grpc.WithInitialWindowSize(streamWindowBytes),
+		grpc.WithInitialConnWindowSize(connectionWindowBytes),
 	}, config.DialOptions...)
 	return &Conn{
 		config:    config,
@@ -102,6 +107,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, response any,
 		overdue.Stop()
 		attempt.cancel()
 		if err == nil {
+			attempt.route.link.heardAt.setNow()
 			return nil
 		}
 		if err := call.retry(attempt, err, trailer, server.Addr != nil); err != nil {

@@ -61,6 +61,8 @@ type connection struct {
 	// Ends the reports. Their reader then ends the route, and closes the connection.
 	disconnect context.CancelFunc
 	err        error
+	// The last report, and the last message of any call.
+	reportedAt, heardAt instant
 }
 
 func (c *connection) close() {
@@ -68,6 +70,23 @@ func (c *connection) close() {
 	if c.owner == nil {
 		c.Close()
 	}
+}
+
+func (c *connection) readReport(report *wire.Topology) error {
+	if err := c.reports.RecvMsg(report); err != nil {
+		return err
+	}
+	c.reportedAt.setNow()
+	c.heardAt.setNow()
+	return nil
+}
+
+func (c *connection) isReporting() bool {
+	return c != nil && time.Since(c.reportedAt.get()) < reportTimeout
+}
+
+func (c *connection) probe(ctx context.Context, request *wire.ProbePathRequest) bool {
+	return c.Invoke(ctx, "/quorate.v1.Paths/Probe", request, &wire.Empty{}) == nil
 }
 
 // toNode makes a call reach this replica, wherever a load balancer sends it.
@@ -138,7 +157,7 @@ func (c *connection) openWatch(ctx context.Context) (err error) {
 	if err := c.reports.SendMsg(&wire.WatchTopologyRequest{Hurried: true}); err != nil {
 		return err
 	}
-	if err := c.reports.RecvMsg(c.firstReport); err != nil {
+	if err := c.readReport(c.firstReport); err != nil {
 		return err
 	}
 	headers, err := c.reports.Header()

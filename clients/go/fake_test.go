@@ -31,6 +31,13 @@ type fake struct {
 	// Whether the replicas claim to relay, and the probes of tunnels that named the connection to replace.
 	relays        bool
 	relayedProbes atomic.Int32
+	// Whether they claim to forward.
+	forwards bool
+	// While this is set, the probes for the leader are counted and get no response.
+	isLeaderSlow atomic.Bool
+	heldProbes   atomic.Int32
+	// The topology streams so far: one for each connection.
+	watches atomic.Int32
 
 	mu      sync.Mutex
 	leader  *wire.LeaderHint
@@ -81,16 +88,25 @@ func (f *fake) elect(node, term uint64) {
 
 func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 	result := make(chan error, 1)
-	for {
+	call := arrival{stream, node, result}
+	for isFirst := true; ; isFirst = false {
 		var elected chan struct{}
 		if method, _ := grpc.MethodFromServerStream(stream); method == "/quorate.v1.Cluster/WatchTopology" {
 			f.mu.Lock()
+			if isFirst {
+				f.watches.Add(1)
+			}
+			if f.forwards {
+				stream.SetHeader(metadata.Pairs("quorate-forwards", "1"))
+			}
 			if f.relays {
 				stream.SetHeader(metadata.Pairs("quorate-connection-id", "7"))
 			}
 			stream.SendMsg(&wire.Topology{ClusterId: []byte("fake"), NodeId: node, Leader: f.leader, Members: f.members})
 			elected = f.elected
 			f.mu.Unlock()
+		} else if method == "/quorate.v1.Paths/Probe" && f.isLeaderSlow.Load() && call.header("quorate-forward") != "" {
+			f.heldProbes.Add(1)
 		} else if method == "/quorate.v1.Paths/Probe" {
 			var request wire.ProbePathRequest
 			if err := stream.RecvMsg(&request); err != nil {
@@ -101,7 +117,7 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 			}
 			return stream.SendMsg(&wire.Empty{})
 		} else {
-			f.arrivals <- arrival{stream, node, result}
+			f.arrivals <- call
 		}
 		select {
 		case <-elected:

@@ -9,28 +9,8 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-const (
-	// A response that takes longer puts the path to the leader in doubt.
-	overdueAfter = 250 * time.Millisecond
-	// How long a probe or a redial may take before new connections are tried. Most failovers are over by then.
-	doubtTimeout = 500 * time.Millisecond
-	// Each path starts this long after the one before it. The current path's last chance lasts at least as long.
-	stagger = 250 * time.Millisecond
-	// These double with each search that finds no path, up to three times.
-	searchTimeout, searchPause = 5 * time.Second, 500 * time.Millisecond
-	// The pause after a check that opened connections. More checks would add to the load of a busy leader or link.
-	busyPause = 5 * time.Second
-	// The interval between the checks of the direct path. It doubles with each return, up to five times.
-	returnInterval = 5 * time.Second
-	// After a return to the direct path, the calls in the tunnel have this long to finish.
-	drainTimeout = 10 * time.Second
-	// How long a probe may stay without a response after a new connection has worked on its path.
-	stallTimeout = 1500 * time.Millisecond
-	// The connection may only be full, so a second stall within this time may last as long.
-	replacementIntervalMin = 10 * time.Second
-)
-
-// A pathChooser chooses the path to one leader: direct, or through a replica that relays or forwards.
+// A pathChooser chooses the path to one leader: direct, or through a replica that relays or forwards. The steps are
+// those of docs/internals/client-protocol.md.
 //
 // Another path takes over only if a new connection works there, and after that neither the old connection nor a new one
 // works on the current path. So a busy or dead leader, a full link or an outage of all paths changes nothing.
@@ -42,27 +22,29 @@ type pathChooser struct {
 	leader     *wire.LeaderHint
 	returns    atomic.Int32
 	replacedAt time.Time
+	backoff    searchBackoff
 }
 
 func (p *pathChooser) run() {
-	for failures, pause := 0, overdueAfter; p.ctx.Err() == nil; {
+	for p.ctx.Err() == nil {
 		route, changed := p.topology.currentRoute()
-		if route != nil && failures == 0 && !p.waitForDoubt(route, changed, pause) {
-			pause = overdueAfter
+		if route != nil && !p.waitForLateResponse(route, changed) {
 			continue
 		}
-		var settled bool
-		if pause, settled = p.check(route, changed, 1<<min(failures, 3)); settled {
-			failures = 0
-		} else {
-			failures++
+		began := time.Now()
+		if conn := p.check(route, changed); conn != nil {
+			p.use(conn)
+			p.backoff = searchBackoff{}
+			sleep(p.ctx, probeAfter, nil)
+		} else if route != nil {
+			// The slower the leader is, the fewer probes it gets.
+			sleep(p.ctx, min(max(8*time.Since(began), probeAfter), probePauseMax), changed)
 		}
 	}
 }
 
-// waitForDoubt returns false if the route changes first, or if the leader does not respond to probes.
-func (p *pathChooser) waitForDoubt(route *route, changed <-chan struct{}, pause time.Duration) bool {
-	sleep(p.ctx, pause, changed)
+// waitForLateResponse returns false if the route changes first, or if the leader does not respond to probes.
+func (p *pathChooser) waitForLateResponse(route *route, changed <-chan struct{}) bool {
 	select {
 	case <-route.overdue:
 		return route.link.id != 0
@@ -72,14 +54,20 @@ func (p *pathChooser) waitForDoubt(route *route, changed <-chan struct{}, pause 
 	return false
 }
 
-// check confirms or replaces the route, which may be nil. It returns the pause before the next check.
-func (p *pathChooser) check(route *route, changed <-chan struct{}, scale time.Duration) (_ time.Duration, settled bool) {
+// check returns a replacement for the route, which may be nil. It returns nil if the route works or has changed.
+func (p *pathChooser) check(route *route, changed <-chan struct{}) *connection {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	wait := doubtTimeout
+	d := doubt{leader: p.leader.NodeId, began: time.Now()}
 	var connected <-chan struct{}
-	if route == nil && !p.topology.hadDirectPath.Load() {
-		wait, connected = time.Until(p.topology.firstSearchAt), p.topology.connected
+	if route != nil {
+		d.link = route.link
+		go func() {
+			d.confirm(ctx)
+			cancel()
+		}()
+	} else if !p.topology.hadDirectPath.Load() {
+		d.began, connected = p.topology.firstLeaderAt, p.topology.connected
 		// The search includes the connections that exist by now.
 		select {
 		case <-connected:
@@ -94,55 +82,72 @@ func (p *pathChooser) check(route *route, changed <-chan struct{}, scale time.Du
 		}
 		cancel()
 	}()
-	if route != nil {
-		go func() {
-			// A proxy can fail one call and pass the next.
-			for ctx.Err() == nil && !p.probe(ctx, route.link, &wire.ProbePathRequest{}) {
-				sleep(ctx, stagger, nil)
+	d.waitForSilence(ctx, silence)
+	for ctx.Err() == nil {
+		backoff := p.backoff.get()
+		if conn := p.search(ctx, route, d, backoff); conn != nil {
+			if ctx.Err() == nil {
+				return conn
 			}
-			cancel()
-		}()
+			go conn.close()
+		}
+		// All trials have failed, or the probe has returned late.
+		if ctx.Err() == nil || route != nil {
+			p.backoff.double(backoff)
+		}
 	}
-	if sleep(ctx, wait, nil); ctx.Err() != nil {
-		return overdueAfter, true
+	return nil
+}
+
+// search tries one path at a time. It returns the connection to use unless the context has ended, or nil.
+func (p *pathChooser) search(ctx context.Context, route *route, d doubt, backoff time.Duration) *connection {
+	var replaces uint64
+	if route != nil {
+		replaces = route.link.id
 	}
-	conn, took := p.search(ctx, route, scale*searchTimeout)
-	if conn != nil && route != nil {
-		conn = p.giveLastChance(ctx, route, conn, took)
+	var witness *connection
+	pause, quiet := jitter(backoff), silence
+	isUrgent := route == nil && !p.topology.hadDirectPath.Load()
+	if !isUrgent {
+		if witness = d.findWitness(ctx, p.otherPaths(route), pause); witness == nil {
+			quiet += pause
+		}
 	}
-	switch {
-	case conn == nil:
-		sleep(ctx, jitter(scale*searchPause), nil)
-		settled = ctx.Err() != nil
-	case ctx.Err() != nil:
-		conn.close()
-		settled = true
-	default:
-		p.use(conn)
-		return overdueAfter, true
+	for _, trial := range p.plan(route, witness) {
+		d.waitForSilence(ctx, quiet)
+		began := time.Now()
+		if conn := p.openWithin(ctx, trial, replaces, 2*backoff); conn != nil {
+			if route == nil {
+				return conn
+			}
+			return p.giveLastChance(ctx, route, conn, time.Since(began))
+		}
+		sleep(ctx, trialPause-time.Since(began), nil)
 	}
-	if current, _ := p.topology.currentRoute(); current != route {
-		return overdueAfter, true
+	// Otherwise the next search waits before it dials.
+	if isUrgent || witness != nil {
+		sleep(ctx, pause, nil)
 	}
-	return busyPause, settled
+	return nil
 }
 
 // giveLastChance returns the connection to use, unless the context ends first. It comes after the search, so that the
 // current path does not lose to one that was tried after an outage.
 func (p *pathChooser) giveLastChance(ctx context.Context, route *route, found *connection, took time.Duration) *connection {
 	if !found.isSame(route.link.path) {
-		again := p.openWithin(ctx, route.link.path, route.link.id, stagger+2*took)
+		again := p.openWithin(ctx, trial{path: route.link.path}, route.link.id, trialPause+2*took)
 		if again == nil {
 			return found
 		}
 		go found.close()
 		found = again
 	}
-	limit := stallTimeout
-	if time.Since(p.replacedAt) < replacementIntervalMin {
-		limit = replacementIntervalMin
+	// gRPC does not show whether a full connection makes progress.
+	limit := 3 * stall
+	if time.Since(p.replacedAt) < stallRepeated {
+		limit = stallRepeated
 	}
-	if sleep(ctx, limit+2*took, nil); ctx.Err() == nil {
+	if sleepPatiently(ctx, limit+2*took); ctx.Err() == nil {
 		p.replacedAt = time.Now()
 	}
 	return found
@@ -210,7 +215,7 @@ func (p *pathChooser) directPathWorks(ctx context.Context) bool {
 	if len(trials) == 0 || trials[0].leader != 0 {
 		return false
 	}
-	conn := p.openWithin(ctx, trials[0].path, 0, searchTimeout)
+	conn := p.openWithin(ctx, trial{path: trials[0].path}, 0, returnInterval)
 	if conn != nil {
 		conn.close()
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,40 +24,25 @@ func (p path) isSame(other path) bool {
 	return p.leader == other.leader && (p.leader == 0 || p.address == other.address)
 }
 
-// search returns a connection on the first path that works and how long it took, or else nil. The current path is
-// tried last, with a new connection.
-func (p *pathChooser) search(ctx context.Context, route *route, timeout time.Duration) (found *connection, took time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var replaces uint64
+// plan lists the trials of one search. The witness, if any, comes first, and the current path last.
+func (p *pathChooser) plan(route *route, witness *connection) []trial {
 	var trials []trial
 	others := p.otherPaths(route)
 	for _, other := range others {
-		trials = append(trials, trial{path: other.path})
+		if other.shared == witness {
+			trials = slices.Insert(trials, 0, trial{path: other.path})
+		} else {
+			trials = append(trials, trial{path: other.path})
+		}
 	}
 	if route != nil {
-		replaces, trials, others = route.link.id, append(trials, trial{path: route.link.path}), nil
+		trials, others = append(trials, trial{path: route.link.path}), nil
 	}
-	if !p.topology.hadDirectPath.Load() {
-		// A load balancer may send a new connection to the replica that has just failed.
-		trials = slices.Concat(others, trials, trials)
+	if p.topology.hadDirectPath.Load() {
+		return trials
 	}
-	var attempts sync.WaitGroup
-	var hasWinner atomic.Bool
-	for position, trial := range trials {
-		spawn(&attempts, func() {
-			sleep(ctx, time.Duration(position)*stagger, nil)
-			began := time.Now()
-			if conn := p.open(ctx, trial, replaces); conn != nil && hasWinner.Swap(true) {
-				conn.close()
-			} else if conn != nil {
-				found, took = conn, time.Since(began)
-				cancel()
-			}
-		})
-	}
-	attempts.Wait()
-	return found, took
+	// A load balancer may send a new connection to the replica that has just failed.
+	return slices.Concat(others, trials, trials)
 }
 
 // otherPaths has one path for each replica that responds: the direct one first, and the others in random order.
@@ -67,7 +51,7 @@ func (p *pathChooser) otherPaths(route *route) []trial {
 	defer p.topology.mu.Unlock()
 	var direct, indirect []trial
 	for _, r := range p.topology.replicas {
-		if r.conn == nil || r.conn.id == 0 {
+		if !r.conn.isReporting() || r.conn.id == 0 {
 			continue
 		}
 		found := trial{r.conn.path, r.conn}
@@ -84,10 +68,21 @@ func (p *pathChooser) otherPaths(route *route) []trial {
 	})
 }
 
-func (p *pathChooser) openWithin(ctx context.Context, path path, replaces uint64, timeout time.Duration) *connection {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (p *pathChooser) openWithin(ctx context.Context, trial trial, replaces uint64, timeout time.Duration) *connection {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	return p.open(ctx, trial{path: path}, replaces)
+	var isLeaderSlow atomic.Bool
+	if trial.shared != nil {
+		// If the replica itself responds, a new connection cannot help.
+		go func() { isLeaderSlow.Store(trial.shared.probe(ctx, &wire.ProbePathRequest{})) }()
+	}
+	go func() {
+		if sleepPatiently(ctx, timeout); isLeaderSlow.Load() {
+			sleep(ctx, reportTimeout-timeout, nil)
+		}
+		cancel()
+	}()
+	return p.open(ctx, trial, replaces)
 }
 
 // open returns a connection to the leader once large packets have passed both ways, or else nil. The connection
@@ -118,7 +113,7 @@ func (p *pathChooser) openOneWay(ctx context.Context, trial trial, isTunnel bool
 	}
 	conn.leader, conn.disconnect = trial.leader, cancel
 	request := &wire.ProbePathRequest{Padding: make([]byte, paddingBytes), Relayed: isTunnel, Replaces: replaces}
-	works := p.reachLeader(lifetime, conn) && p.probe(ctx, conn, request)
+	works := p.reachLeader(lifetime, conn) && conn.probe(toNode(ctx, p.leader.NodeId), request)
 	if !detach() || !works {
 		// Closing a stalled connection can take seconds.
 		go conn.close()
@@ -156,8 +151,4 @@ func (p *pathChooser) reachLeader(ctx context.Context, conn *connection) bool {
 	conn.firstReport = &wire.Topology{}
 	return conn.forwards && conn.openWatch(toNode(ctx, p.leader.NodeId)) == nil &&
 		conn.firstReport.NodeId == p.leader.NodeId && p.topology.learnLeader(conn.firstReport)
-}
-
-func (p *pathChooser) probe(ctx context.Context, conn *connection, request *wire.ProbePathRequest) bool {
-	return conn.Invoke(toNode(ctx, p.leader.NodeId), "/quorate.v1.Paths/Probe", request, &wire.Empty{}) == nil
 }

@@ -34,7 +34,7 @@ type subscription struct {
 
 func (s *subscription) follow() {
 	r, searchBegan := s.routes, time.Now()
-	for delay := retryMin; r.ctx.Err() == nil; delay = min(2*delay, redialMax) {
+	for delay := retryMin; r.ctx.Err() == nil; delay = min(2*delay, redial) {
 		began := time.Now()
 		err := s.attempt()
 		code := status.Code(err)

@@ -290,7 +290,8 @@ func (t *runTable) reportAll() {
 func (t *runTable) extend(deadline time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !time.Now().Before(deadline) {
+	// The open of a replacement can be older than the last keepalive of the stream that it replaces.
+	if !time.Now().Before(deadline) || deadline.Before(t.deadline) {
 		return
 	}
 	if t.expiry != nil {

@@ -80,6 +80,7 @@ func (s *stream) RecvMsg(response any) error {
 			s.err = s.resend(err)
 			continue
 		}
+		s.attempt.route.link.heardAt.setNow()
 		s.request = nil
 		if !s.desc.ServerStreams {
 			s.attempt.cancel()

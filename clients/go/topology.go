@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net"
@@ -20,15 +19,6 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"quorate/clients/go/internal/wire"
-)
-
-const (
-	// A replica repeats its topology at least every five seconds.
-	reportInterval, silenceMax = 5 * time.Second, 12 * time.Second
-	// An address that has failed for this long is logged, once. A restart takes less.
-	warnAfter = 10 * time.Second
-	// A worker must be back before the leader promotes the standbys of its items.
-	redialMin, redialMax = 20 * time.Millisecond, time.Second
 )
 
 // A route is a connection to the leader. Its context ends when the connection breaks, another replica leads, or its
@@ -45,11 +35,11 @@ type route struct {
 
 // expectResponse reports an overdue response, unless the timer is stopped in time.
 func (r *route) expectResponse() *time.Timer {
-	return time.AfterFunc(overdueAfter, func() { notify(r.overdue) })
+	return time.AfterFunc(probeAfter, func() { notify(r.overdue) })
 }
 
 type replica struct {
-	// Set while the replica responds.
+	// Set from the first report until the connection ends.
 	conn   *connection
 	node   uint64
 	err    error
@@ -79,7 +69,7 @@ type topology struct {
 	stopChoosing context.CancelFunc
 	// Whether any member has ever responded at an address of its own. If not, the client waits for that only once.
 	hadDirectPath atomic.Bool
-	firstSearchAt time.Time
+	firstLeaderAt time.Time
 	// Signals a new connection to a replica.
 	connected chan struct{}
 }
@@ -141,7 +131,7 @@ func (t *topology) replicaAfter(node uint64) (*grpc.ClientConn, uint64) {
 	defer t.mu.Unlock()
 	conns := map[uint64]*grpc.ClientConn{}
 	for _, r := range t.replicas {
-		if r.conn != nil {
+		if r.conn.isReporting() {
 			conns[r.node] = r.conn.ClientConn
 		}
 	}
@@ -165,6 +155,8 @@ func (t *topology) describe() string {
 	for _, address := range slices.Sorted(maps.Keys(t.replicas)) {
 		if err := t.replicas[address].err; err != nil {
 			states = append(states, fmt.Sprintf("%s: %v", address, err))
+		} else if !t.replicas[address].conn.isReporting() {
+			states = append(states, fmt.Sprintf("%s: %v", address, errNoResponse))
 		} else {
 			states = append(states, address+" has an open connection")
 		}
@@ -209,7 +201,7 @@ func (t *topology) follow(leader *wire.LeaderHint) {
 			t.choosePath(leader)
 		}
 		t.leader = leader
-		if r := t.add(leader.Address); r.conn == nil {
+		if r := t.add(leader.Address); !r.conn.isReporting() {
 			notify(r.redial)
 		}
 	}
@@ -219,7 +211,7 @@ func (t *topology) choosePath(leader *wire.LeaderHint) {
 	if t.stopChoosing != nil {
 		t.stopChoosing()
 	} else {
-		t.firstSearchAt = time.Now().Add(doubtTimeout)
+		t.firstLeaderAt = time.Now()
 	}
 	chooser := &pathChooser{topology: t, leader: leader}
 	chooser.ctx, t.stopChoosing = context.WithCancel(t.ctx)
@@ -273,55 +265,16 @@ func (t *topology) lose(r *replica, why error) {
 	t.reroute()
 }
 
-// keepConnected replaces a connection that breaks or falls silent, which also resolves its host name again.
-func (t *topology) keepConnected(ctx context.Context, address string, r *replica) {
-	dialer := t.dialer(path{address: address})
-	failingSince, warned := time.Now(), false
-	for delay := redialMin; ctx.Err() == nil; delay = min(2*delay, redialMax) {
-		began := time.Now()
-		conn, err := dialer.connect(ctx)
-		if err == nil {
-			err = t.watch(conn, r)
-			failingSince, warned = time.Now(), false
-		} else if !warned && time.Since(failingSince) >= warnAfter && ctx.Err() == nil {
-			slog.Warn("cannot connect to a replica of Quorate", "address", address, "error", err)
-			warned = true
-		}
-		t.lose(r, err)
-		if conn != nil {
-			// Closing a stalled connection can take seconds.
-			spawn(&t.watchers, conn.close)
-		}
-		if time.Since(began) > redialMax {
-			delay = redialMin
-		}
-		sleep(ctx, jitter(delay), r.redial)
+// hurryIfAlone dials the other addresses if no replica is left to name the next leader.
+func (t *topology) hurryIfAlone(r *replica) {
+	if responding, _ := t.replicaAfter(0); responding != nil {
+		return
 	}
-}
-
-func (t *topology) watch(conn *connection, r *replica) error {
-	overdue := time.AfterFunc(reportInterval, func() {
-		if route, _ := t.currentRoute(); route != nil && route.link == conn {
-			notify(route.overdue)
-		}
-	})
-	defer overdue.Stop()
-	for report := conn.firstReport; ; {
-		if err := t.apply(report, conn, r); err != nil {
-			return err
-		}
-		overdue.Reset(reportInterval)
-		report = &wire.Topology{}
-		// The route must end before the connection closes, so that its calls fail as they do in a failover.
-		received := make(chan error, 1)
-		go func() { received <- conn.reports.RecvMsg(report) }()
-		select {
-		case err := <-received:
-			if err != nil {
-				return err
-			}
-		case <-time.After(silenceMax):
-			return errNoResponse
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, other := range t.replicas {
+		if other != r {
+			notify(other.redial)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,6 +15,42 @@ func sleep(ctx context.Context, delay time.Duration, wake <-chan struct{}) {
 	case <-wake:
 	case <-ctx.Done():
 	}
+}
+
+// sleepPatiently is the sleep of a timeout that blames a replica.
+func sleepPatiently(ctx context.Context, delay time.Duration) {
+	extendWhileStarved(max(delay, 0), func(delay time.Duration) time.Duration {
+		began := time.Now()
+		sleep(ctx, delay, nil)
+		return time.Since(began)
+	})
+}
+
+// extendWhileStarved waits again after a wait that took too long. This process lacked CPU then, so a response may lie
+// unread.
+func extendWhileStarved(delay time.Duration, wait func(time.Duration) (took time.Duration)) {
+	const extensionsMax = 4
+	for range 1 + extensionsMax {
+		if wait(delay) <= delay+timerSlack {
+			return
+		}
+		delay = silence
+	}
+}
+
+var processStart = time.Now()
+
+// An instant is a time of the monotonic clock that is safe for concurrent use.
+type instant struct {
+	sinceStart atomic.Int64
+}
+
+func (i *instant) setNow() {
+	i.sinceStart.Store(int64(time.Since(processStart)))
+}
+
+func (i *instant) get() time.Time {
+	return processStart.Add(time.Duration(i.sinceStart.Load()))
 }
 
 // notify signals a channel of capacity one without blocking.

@@ -20,9 +20,13 @@ type scripted struct {
 	result  chan error
 }
 
-func newScripted(t *testing.T, w Worker) *scripted {
-	s := &scripted{fake: newFake(t, Config{}), unstick: make(chan struct{}), result: make(chan error, 1)}
+func newScripted(t *testing.T, w Worker, setups ...func(*fake)) *scripted {
+	s := &scripted{fake: newFake(t, Config{}, setups...), unstick: make(chan struct{}), result: make(chan error, 1)}
 	s.awaitState(WorkerState{})
+	for s.watches.Load() < 3 {
+		equal(t, s.ctx.Err(), nil)
+		time.Sleep(time.Millisecond)
+	}
 	w.Monitor = &s.monitor
 	go func() { s.result <- w.Run(s.ctx, s.conn, s.handle) }()
 	s.stream = s.at(1)
@@ -93,17 +97,6 @@ func TestAFencedWorkerGivesUpOnAStuckHandler(t *testing.T) {
 	equal(t, errors.Is(<-s.result, ErrStopTimeout), true)
 }
 
-func TestOrdersKeepTheStreamAndKeepalivesNeedNoResponse(t *testing.T) {
-	s := newScripted(t, Worker{TTL: 6 * time.Second})
-	for range 4 {
-		equal(t, s.receive().KeepAlive != nil, true)
-		s.order(wire.RunOrder_ACTION_FORGET, "a")
-	}
-	// Silence still breaks the stream.
-	s.stream = s.at(1)
-	equal(t, s.receive().Open.GetSessionId(), 1)
-}
-
 func TestAStrictWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {
 	runs := newRunTable(context.Background(), new(scripted).handle, Worker{Strict: true, Logger: slog.Default()})
 	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: "a"})
@@ -115,5 +108,8 @@ func TestAStrictWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {
 	equal(t, runs.nextReport(), nil)
 	runs.extend(time.Now().Add(time.Hour))
 	equal(t, runs.running, 1)
+	deadline := runs.deadline
+	runs.extend(time.Now().Add(time.Minute))
+	equal(t, runs.deadline, deadline)
 	equal(t, runs.stopAll(), nil)
 }

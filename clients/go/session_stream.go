@@ -1,0 +1,199 @@
+package quorate
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"quorate/clients/go/internal/wire"
+)
+
+// The keepalives that may await their responses.
+const keepalivesMax = 1024
+
+// A sessionStream is one call of JoinPool.
+type sessionStream struct {
+	*session
+	route *route
+	// The send time of each open or keep_alive that awaits its response.
+	pending chan time.Time
+	// Runs while a response is due.
+	overdue *time.Timer
+	// The last message, or when a response became due after that.
+	quietSince instant
+	isOpen     bool
+}
+
+// run returns nil if the session has ended. It stops the older attachment once the stream is open.
+func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	late := make(chan struct{}, 1)
+	s.pending = make(chan time.Time, keepalivesMax)
+	s.overdue = time.AfterFunc(probeAfter, func() {
+		notify(s.route.overdue)
+		notify(late)
+	})
+	defer s.overdue.Stop()
+	s.expectRenewal()
+	spawn(&tasks, func() {
+		if s.waitUntilLost(ctx, late) {
+			notify(own.silent)
+		}
+	})
+	due := time.NewTimer(s.TTL / keepaliveDivisor)
+	stream, err := s.open(ctx)
+	if err != nil {
+		return err
+	}
+	for {
+		response := &wire.JoinPoolResponse{}
+		if err := stream.RecvMsg(response); err != nil {
+			return err
+		}
+		s.route.link.heardAt.setNow()
+		// A kept_alive can wait behind thousands of orders, so every message counts.
+		s.quietSince.setNow()
+		switch why := response.Closed.GetWhy(); {
+		case why == wire.SessionClosed_WHY_CLOSED || why == wire.SessionClosed_WHY_FENCED:
+			return nil
+		case response.Opened != nil:
+			// From here on, the older stream must neither take a report nor obey an order.
+			older.stop()
+			s.isOpen = true
+			s.opened.Store(response.Opened)
+			s.renewed(response.Opened.ResumeWithinMs)
+			s.runs.reportAll()
+			s.connected.Store(true)
+			defer s.connected.Store(false)
+			spawn(&tasks, func() { s.send(ctx, stream, due) })
+		case response.KeptAlive != nil:
+			if took := s.renewed(response.KeptAlive.ResumeWithinMs); took < s.TTL/keepaliveDivisor {
+				s.replacements.Store(0)
+			}
+		case response.Order != nil:
+			// The entry must stay, or a delayed RUN on the replacement would start it again.
+			if own.isReplaced.Load() && response.Order.Action == wire.RunOrder_ACTION_FORGET {
+				response.Order.Action = wire.RunOrder_ACTION_STOP
+			}
+			s.runs.obey(response.Order)
+		case response.Drained != nil:
+			// An operator's drain does not count: it can be undone.
+			select {
+			case <-s.drain:
+				notify(s.drained)
+			default:
+			}
+		}
+	}
+}
+
+func (s *sessionStream) open(ctx context.Context) (grpc.ClientStream, error) {
+	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID)
+	if s.prepares {
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-prepares", "1", "quorate-reports-takeover", "1")
+	}
+	if s.Zone != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-zone-bin", s.Zone)
+	}
+	desc := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
+	stream, err := s.route.conn.NewStream(ctx, desc, "/quorate.v1.Pools/JoinPool")
+	if err != nil {
+		return nil, err
+	}
+	// RecvMsg returns the error of a failed send.
+	_ = stream.SendMsg(&wire.JoinPoolRequest{Open: &wire.OpenPoolSession{
+		Pool: s.Pool, Name: s.Name, TtlMs: uint64(s.TTL.Milliseconds()), Strict: s.Strict, Address: s.Address,
+		Capacity: s.Capacity, SessionId: s.opened.Load().GetSessionId(), Epoch: s.opened.Load().GetEpoch(),
+	}})
+	return stream, nil
+}
+
+func (s *sessionStream) expectRenewal() {
+	if len(s.pending) == 0 {
+		s.quietSince.setNow()
+	}
+	if s.pending <- time.Now(); len(s.pending) == 1 {
+		s.overdue.Reset(probeAfter)
+	}
+}
+
+// renewed returns how long the response took.
+func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
+	if len(s.pending) == 0 {
+		return 0
+	}
+	sentAt := <-s.pending
+	if s.overdue.Stop(); len(s.pending) > 0 {
+		s.overdue.Reset(probeAfter)
+	}
+	if s.Strict {
+		s.runs.extend(sentAt.Add(s.TTL * 2 / 3))
+	}
+	s.warning.Reset(s.TTL/keepaliveDivisor + warningInterval)
+	s.resumeWithinMs.Store(resumeWithinMs)
+	return time.Since(sentAt)
+}
+
+// waitUntilLost returns true when the stream is silent although its connection is not.
+func (s *sessionStream) waitUntilLost(ctx context.Context, late <-chan struct{}) bool {
+	for {
+		select {
+		case <-late:
+		case <-ctx.Done():
+			return false
+		}
+		for len(s.pending) > 0 && ctx.Err() == nil {
+			since := s.quietSince.get()
+			sleepPatiently(ctx, s.silenceLimit()-time.Since(since))
+			if ctx.Err() != nil || s.quietSince.get().After(since) || len(s.pending) == 0 {
+				continue
+			}
+			if s.route.link.heardAt.get().After(since) {
+				return true
+			}
+			s.quietSince.setNow()
+			notify(s.route.overdue)
+		}
+	}
+}
+
+func (s *sessionStream) send(ctx context.Context, stream grpc.ClientStream, due *time.Timer) {
+	for drain := s.drain; ; {
+		request := &wire.JoinPoolRequest{}
+		select {
+		case <-ctx.Done():
+			return
+		case <-due.C:
+			due.Reset(s.TTL / keepaliveDivisor)
+			if len(s.pending) == cap(s.pending) {
+				continue
+			}
+			s.expectRenewal()
+			request.KeepAlive = &wire.Empty{}
+		case <-drain:
+			request.Drain, drain = &wire.Empty{}, nil
+		case <-s.close:
+			request.Close = &wire.Empty{}
+		case <-s.runs.changed:
+			if request.Report = s.runs.nextReport(); request.Report == nil {
+				continue
+			}
+		}
+		if stream.SendMsg(request) != nil || request.Close != nil {
+			return
+		}
+		// Two keepalives in a row tell the leader that it has all reports.
+		if request.KeepAlive != nil {
+			if report := s.runs.nextReport(); report != nil && stream.SendMsg(&wire.JoinPoolRequest{Report: report}) != nil {
+				return
+			}
+		}
+	}
+}
