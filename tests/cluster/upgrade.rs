@@ -22,13 +22,14 @@ use crate::support::{
 };
 
 /// Each release, with its feature level (which gates new features, like etcd's cluster version).
-const RELEASES: [(&str, u32); 6] = [
+const RELEASES: [(&str, u32); 7] = [
     ("0.1.0", 7),
     ("0.2.0", 10),
     ("0.3.0", 10),
     ("0.4.0", 12),
     ("0.5.0", 13),
     ("0.6.0", 14),
+    ("0.7.0", 14),
 ];
 /// Longer than any delay before a leader raises the feature level.
 const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);

@@ -75,3 +75,27 @@ pub(crate) async fn expire(store: KeyStore, clock: Arc<dyn Clock>, retention: Du
     };
     sweep(store, RESULTS, SWEEP_INTERVAL, has_expired).await;
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only an embedding program writes these rows, so the recorded data directories have none.
+    #[test]
+    fn the_encoding_of_a_result_is_pinned() {
+        let stored = StoredResult {
+            sequence: 1,
+            fingerprint: b"f".to_vec(),
+            written_at_ms: 3,
+            reply: Some(Reply {
+                is_rejection: true,
+                json: b"{}".to_vec(),
+                revision: 0,
+            }),
+        };
+        assert_eq!(
+            stored.encode_to_vec(),
+            b"\x08\x01\x12\x01f\x18\x03\x22\x06\x08\x01\x12\x02{}"
+        );
+    }
+}
