@@ -21,8 +21,9 @@ def behind_wall(directory, *command):
 
 
 class Balancer:
-    def __init__(self, cluster, file, balancing="roundrobin", terminates_tls=False):
+    def __init__(self, cluster, file, balancing="roundrobin", terminates_tls=False, connections=400):
         self._cluster, self._config, self._processes = cluster, cluster.directory / file, []
+        self._connections = connections
         self._is_nginx = file.startswith("nginx")
         plain, secure = launcher.free_port(), launcher.free_port()
         cert, key = new_certificate(cluster.directory, "balancer")
@@ -55,7 +56,7 @@ class Balancer:
         self.kill()
 
     def start(self, *flags):
-        command = ["haproxy", "-db", "-n", "400", "-f", self._config, *flags]
+        command = ["haproxy", "-db", "-n", str(self._connections), "-f", self._config, *flags]
         if self._is_nginx:
             command = ["nginx", "-e", "stderr", "-c", self._config, "-g", f"daemon off; pid {self._config}.pid;"]
         name = f"{self._config.stem}-{len(self._processes)}"

@@ -43,7 +43,7 @@ class Pool:
         self._output.sendto(b"", self._output.getsockname())
         self._reader.join()
         self._output.close()
-        print(*self.all_events, sep="\n")
+        self.print_history()
         tokens, owners = Counter(), {}
         for event in self.events:
             if event.what == "start":
@@ -55,6 +55,9 @@ class Pool:
             else:
                 ended = list(owners) if event.what == "exit" else [event.key]
                 owners = {key: owner for key, owner in owners.items() if owner != event.worker or key not in ended}
+
+    def print_history(self):
+        print(*self.all_events, sep="\n")
 
     def start(self, label, *extra, name=None, ttl=30, mode="strict", stderr=None, **variables):
         command = [*self._program, self.name, name or label, str(ttl * 1000), mode, *extra]
@@ -92,7 +95,7 @@ class Pool:
         """The (worker, key, token) of each handler that runs."""
         runs = set()
         for worker, what, key, token, _ in list(self.events):
-            runs = {run for run in runs if run[0] != worker} if what == "exit" else runs ^ {(worker, key, token)}
+            runs ^= {run for run in runs if run[0] == worker} if what == "exit" else {(worker, key, token)}
         return runs
 
     def standbys(self):
