@@ -1,5 +1,7 @@
 //! Logs the sessions and leases that the leader has ended.
 
+use std::net::SocketAddr;
+
 use quorate_replica::{Expired, Expiry};
 
 use super::rate_limit::{Kind, RateLimit};
@@ -27,5 +29,32 @@ pub(super) fn log(expiries: &[Expiry], limit: &RateLimit) {
                 tracing::info!(target: TARGET, lease, first_keys, reason, since_renewal_ms, "a lease has ended");
             }
         }
+    }
+}
+
+/// A session that a new one of the same name has ended.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "the names explain themselves")]
+pub struct Replacement {
+    pub session: u64,
+    pub worker: String,
+    pub pool: Option<String>,
+    /// `None` if the session had no stream, as when its worker has restarted.
+    pub old_client: Option<SocketAddr>,
+    pub new_client: Option<SocketAddr>,
+}
+
+pub(super) fn log_replacement(replaced: &Replacement, limit: &RateLimit) {
+    if limit.admit(Kind::Expiry) {
+        tracing::info!(
+            target: TARGET,
+            session = replaced.session,
+            worker = text(replaced.worker.as_bytes()),
+            pool = replaced.pool.as_ref().map(|pool| text(pool.as_bytes())),
+            reason = "a worker of the same name opened a session",
+            old_client = replaced.old_client.map(tracing::field::display),
+            new_client = replaced.new_client.map(tracing::field::display),
+            "a session has ended"
+        );
     }
 }

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
-use super::expiries;
-use super::rate_limit::{AUDIT, RateLimit};
+use super::expiries::{self, Replacement};
+use super::rate_limit::{AUDIT, Kind, RateLimit};
 
 const PERIOD: Duration = Duration::from_secs(10);
 
@@ -54,6 +54,25 @@ impl RequestLog {
     /// The response to `Activity.ListBusyClients`.
     pub fn busiest_clients(&self) -> v1::ListBusyClientsResponse {
         self.activity().busiest()
+    }
+
+    /// Logs the session among the expiries.
+    pub fn log_replacement(&self, replacement: &Replacement) {
+        expiries::log_replacement(replacement, &self.limit);
+    }
+
+    /// Whether the rate limit allows another line about a disconnected worker.
+    pub fn admits_worker_line(&self) -> bool {
+        self.limit.admit(Kind::Worker)
+    }
+
+    /// Whether the rate limit allows another line about the health of workers and items.
+    pub fn admits_health_line(&self) -> bool {
+        self.limit.admit(Kind::Health)
+    }
+
+    pub(crate) fn admits_forwarding_line(&self) -> bool {
+        self.limit.admit(Kind::Forwarding)
     }
 
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {

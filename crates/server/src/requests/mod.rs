@@ -10,6 +10,7 @@ mod rate_limit;
 mod record;
 mod subject;
 
+pub use expiries::Replacement;
 pub use log::{RequestLog, RequestLogSettings};
 pub(crate) use methods::MethodTraits;
 pub(crate) use record::RequestRecord;

@@ -15,10 +15,13 @@ pub(super) enum Kind {
     Write,
     Slow,
     Expiry,
+    Worker,
+    Health,
+    Forwarding,
 }
 
 /// The message of each kind, and its most lines in one period. In the order of [`Kind`].
-const KINDS: [(&str, u64); 9] = [
+const KINDS: [(&str, u64); 12] = [
     ("security change", 1_000),
     ("cluster operation", 1_000),
     ("failed change", 100),
@@ -28,6 +31,9 @@ const KINDS: [(&str, u64); 9] = [
     ("write", 10_000),
     ("slow request", 50),
     ("expiry", 1_000),
+    ("disconnected worker", 100),
+    ("health changed", 100),
+    ("rejected forwarding", 1),
 ];
 
 impl Kind {
