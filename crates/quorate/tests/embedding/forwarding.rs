@@ -166,7 +166,13 @@ async fn a_follower_passes_on_a_cancellation_and_never_resends() {
     }
     handlers(0).await;
 
-    let (lost, ()) = tokio::join!(hang(), async {
+    let lost = async {
+        let request = to_leader(stream::iter(["hang".to_owned()]));
+        let response = open(channel.clone(), "/test.Echo/Unary", request).await;
+        let mut response = response.expect("a mesh would repeat a call that fails in its headers");
+        response.message().await
+    };
+    let (lost, ()) = tokio::join!(lost, async {
         handlers(1).await;
         cluster.running[leader] = None;
     });

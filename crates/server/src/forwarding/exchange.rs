@@ -4,19 +4,19 @@ use std::future::poll_fn;
 
 use futures_util::{FutureExt, stream};
 use h2::{Reason, RecvStream, SendStream};
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use quorate_api::v1::error_detail::Kind;
 use quorate_api::{status_with_detail, v1};
 use quorate_host::{BoxFuture, was_not_delivered};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::links::Link;
+use crate::forwarding_permits::ForwardingPermit;
 
 /// This much of a request is queued before the link must have room for more.
 const QUEUED_BYTES_MAX: usize = 16 << 10;
@@ -40,11 +40,33 @@ fn outcome_unknown(why: &str) -> Status {
     )
 }
 
+/// Moves an `UNAVAILABLE` whose outcome is unknown from the headers to the trailers. A service mesh repeats a call
+/// that fails in its headers.
+pub(super) fn prevent_retry(mut response: Response<Body>) -> Response<Body> {
+    let headers = response.headers_mut();
+    let code = headers
+        .get(Status::GRPC_STATUS)
+        .map(|code| Code::from_bytes(code.as_bytes()));
+    let is_unknown = headers
+        .get("quorate-outcome")
+        .is_none_or(|outcome| outcome == "unknown");
+    if code != Some(Code::Unavailable) || !is_unknown {
+        return response;
+    }
+    let mut trailers = std::mem::take(headers);
+    trailers.remove(CONTENT_LENGTH);
+    headers.extend(trailers.remove(CONTENT_TYPE).map(|value| (CONTENT_TYPE, value)));
+    // This makes the Rust client read the trailers before it decides on a resend.
+    headers.insert("quorate-complete", 1.into());
+    let frames = stream::iter([Ok::<_, Status>(Frame::<Bytes>::trailers(trailers))]);
+    response.map(|_| Body::new(StreamBody::new(frames)))
+}
+
 /// The call ends early when `cut` returns a reason.
 pub(super) async fn exchange(
     mut link: Link,
     request: Request<Body>,
-    permit: OwnedSemaphorePermit,
+    permit: ForwardingPermit,
     mut cut: BoxFuture<'static, &'static str>,
 ) -> Result<Response<Body>, Status> {
     let ((mut head, body), ended) = (request.into_parts(), CancellationToken::new());

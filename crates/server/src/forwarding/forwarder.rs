@@ -6,10 +6,9 @@ use std::time::Duration;
 use http::{HeaderValue, Request, Response};
 use quorate_api::v1::error_detail::Kind;
 use quorate_api::{grpc_timeout, overloaded, status_with_detail, v1};
-use quorate_host::BoxFuture;
+use quorate_host::{BoxFuture, Connection};
 use quorate_replica::{Leadership, Replica};
 use quorate_types::NodeId;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -17,8 +16,9 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::envelope;
-use super::exchange::{exchange, not_executed};
+use super::exchange::{exchange, not_executed, prevent_retry};
 use super::links::{Link, Links};
+use crate::forwarding_permits::ForwardingPermit;
 use crate::lifecycle::Lifecycle;
 use crate::limits::FORWARDED_CALLS_MAX;
 use crate::metrics::MeteredRoutes;
@@ -45,7 +45,6 @@ struct Inner {
     replica: Replica,
     routes: MeteredRoutes,
     links: Links,
-    permits: Arc<Semaphore>,
     stopping: CancellationToken,
 }
 
@@ -53,7 +52,6 @@ impl Forwarder {
     pub(crate) fn new(replica: Replica, routes: MeteredRoutes, lifecycle: &Lifecycle) -> Self {
         Self(Arc::new(Inner {
             links: Links::new(replica.clone(), lifecycle.clone()),
-            permits: Arc::clone(&routes.forwarding_permits),
             stopping: lifecycle.stopping.clone(),
             replica,
             routes,
@@ -72,7 +70,7 @@ impl Forwarder {
         }
         let inner = Arc::clone(&self.0);
         let forwarding = async move { inner.forward(target?, request).await };
-        Box::pin(async { forwarding.await.unwrap_or_else(Status::into_http) })
+        Box::pin(async { prevent_retry(forwarding.await.unwrap_or_else(Status::into_http)) })
     }
 }
 
@@ -99,14 +97,24 @@ impl Inner {
         let Some((node, link)) = found else {
             return Ok(self.routes.call(request).await);
         };
-        let permit = Arc::clone(&self.permits).try_acquire_owned();
-        let permit = permit.map_err(|_| {
-            overloaded(format!(
-                "this replica already forwards {FORWARDED_CALLS_MAX} calls"
-            ))
-        })?;
+        let permit = self.admit(request.extensions().get())?;
         envelope::seal(&mut request).ok_or_else(|| Status::unimplemented("the method's name is too long"))?;
         exchange(link, request, permit, self.wait_for_cut(target, node)).await
+    }
+
+    /// The calls of this replica's own program have no connection, and count as one.
+    fn admit(&self, connection: Option<&Connection>) -> Result<ForwardingPermit, Status> {
+        let permits = &self.routes.forwarding_permits;
+        permits.acquire(connection.map_or(0, Connection::id)).map_err(|calls| {
+            if self.routes.log.admits_forwarding_line() {
+                let client = connection.and_then(Connection::remote).map(tracing::field::display);
+                tracing::warn!(client, calls, "a connection has used up its share of the forwarded calls");
+            }
+            overloaded(format!(
+                "this replica already forwards {} of at most {FORWARDED_CALLS_MAX} calls, {calls} of them for this connection",
+                permits.in_use()
+            ))
+        })
     }
 
     /// Returns `None` if this replica is the target. `why` is the reason for the wait so far.

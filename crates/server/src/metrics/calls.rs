@@ -13,7 +13,6 @@ use prost_reflect::DescriptorPool;
 use quorate_host::BoxFuture;
 use quorate_host::request::enter;
 use quorate_types::Histogram;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -21,7 +20,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use crate::descriptors;
-use crate::limits::FORWARDED_CALLS_MAX;
+use crate::forwarding_permits::ForwardingPermits;
 use crate::requests::{MethodTraits, RequestLog, RequestRecord};
 
 /// The `grpc_code` label of each status code, as etcd spells it.
@@ -79,12 +78,12 @@ impl Method {
 #[derive(Clone)]
 pub(crate) struct MeteredRoutes {
     routes: Routes,
-    log: Arc<RequestLog>,
+    pub(crate) log: Arc<RequestLog>,
     /// Keyed by path, or by `/SERVICE` for a program's methods without descriptors. Other paths are not counted,
     /// so a client cannot add series.
     methods: Arc<HashMap<String, Arc<Method>>>,
     /// Each call that this replica forwards holds one. The replica that serves the call counts it by its method.
-    pub(crate) forwarding_permits: Arc<Semaphore>,
+    pub(crate) forwarding_permits: ForwardingPermits,
 }
 
 impl MeteredRoutes {
@@ -136,7 +135,7 @@ impl MeteredRoutes {
             routes,
             log,
             methods,
-            forwarding_permits: Arc::new(Semaphore::new(FORWARDED_CALLS_MAX as usize)),
+            forwarding_permits: ForwardingPermits::default(),
         }
     }
 

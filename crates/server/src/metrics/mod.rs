@@ -13,7 +13,6 @@ use quorate_replica::{Replica, Status};
 use quorate_types::Histogram;
 
 use crate::environment::Environment;
-use crate::limits::FORWARDED_CALLS_MAX;
 pub(crate) use calls::MeteredRoutes;
 use family::{Family, Value};
 pub(crate) use format::Format;
@@ -41,7 +40,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     families.push(Family::gauge(
         "quorate_forwarded_calls",
         "Open calls and streams that this replica forwards to another replica",
-        f64::from(FORWARDED_CALLS_MAX) - routes.forwarding_permits.available_permits() as f64,
+        f64::from(routes.forwarding_permits.in_use()),
     ));
     families.extend(process::families());
     families.extend(etcd::traffic_families(replica, &status));

@@ -1,0 +1,75 @@
+//! Limits the calls that a replica forwards at once, and shares that limit between the clients' connections.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::limits::FORWARDED_CALLS_MAX;
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct ForwardingPermits(Arc<Mutex<Counts>>);
+
+#[derive(Default)]
+struct Counts {
+    total: u32,
+    by_connection: BTreeMap<u64, u32>,
+}
+
+pub(crate) struct ForwardingPermit {
+    permits: ForwardingPermits,
+    connection: u64,
+}
+
+impl ForwardingPermits {
+    /// A connection may hold as many permits as remain free, so one that leaks streams leaves half to the others.
+    /// The error is the number that it holds.
+    pub(crate) fn acquire(&self, connection: u64) -> Result<ForwardingPermit, u32> {
+        let mut counts = self.lock();
+        let held = counts.by_connection.get(&connection).copied().unwrap_or(0);
+        if held >= FORWARDED_CALLS_MAX - counts.total {
+            return Err(held);
+        }
+        counts.total += 1;
+        counts.by_connection.insert(connection, held + 1);
+        Ok(ForwardingPermit {
+            permits: self.clone(),
+            connection,
+        })
+    }
+
+    pub(crate) fn in_use(&self) -> u32 {
+        self.lock().total
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for ForwardingPermit {
+    fn drop(&mut self) {
+        let mut counts = self.permits.lock();
+        counts.total -= 1;
+        if let Some(held @ 2..) = counts.by_connection.remove(&self.connection) {
+            counts.by_connection.insert(self.connection, held - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_takes_at_most_half_of_what_the_others_leave() {
+        let permits = ForwardingPermits::default();
+        let leak = |connection| Vec::from_iter(std::iter::from_fn(|| permits.acquire(connection).ok()));
+        let leaked = [1, 2].map(leak);
+        assert_eq!(leaked.each_ref().map(Vec::len), [8_192, 4_096]);
+        let single_calls = Vec::from_iter((3..).map_while(|connection| permits.acquire(connection).ok()));
+        assert_eq!(permits.in_use(), FORWARDED_CALLS_MAX);
+        drop((leaked, single_calls));
+        assert_eq!(permits.in_use(), 0);
+        assert!(permits.lock().by_connection.is_empty());
+    }
+}
