@@ -19,6 +19,7 @@ mod heap;
 mod hostile_etcd;
 mod hostile_input;
 mod invalid_startup;
+mod item_moves;
 mod large_responses;
 mod leases;
 mod locks;

@@ -218,7 +218,7 @@ async fn briefly_paused_worker_keeps_its_assignments() {
     slow.wait_until_holding(4).await;
     let leader = cluster.leader().await;
     slow.signal(Signal::STOP);
-    wait_until(async || read_log(leader).contains("a worker is not responding")).await;
+    wait_until(async || read_log(leader).contains("lost its stream, and keeps its TTL")).await;
     slow.signal(Signal::CONT);
     let client = cluster.client().unwrap();
     create_collection(&client, "later", 2).await;

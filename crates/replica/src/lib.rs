@@ -61,10 +61,11 @@ pub use replica::forwarding::{accept_call_connections, dial_for_calls};
 pub use replica::handle::{Replica, StaleRead};
 pub use replica::leader_priority::{decline_leadership, leader_priorities};
 pub use replica::reports::ReportError;
-pub use replica::session_evidence::{restore_session_ttl, subscribe_to_expiries, track_process};
+pub use replica::session_evidence::{
+    record_clients_served, restore_session_ttl, subscribe_to_expiries, watch_without_limit,
+};
 pub use replica::status::{PeerStatus, Readiness, Status};
 pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};
-pub use services::client_processes::ProcessStream;
 pub use services::leases::fenced::{FencedProgram, fenced_lease_id, is_fenced, ordinary_lease_id};
 pub use services::leases::request::HeartbeatOutcome;
 pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};

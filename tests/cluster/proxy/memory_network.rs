@@ -143,7 +143,7 @@ impl MemoryNetwork {
         self.channel_to(PROXY)
     }
 
-    pub(super) fn channel_to(&self, address: &str) -> Channel {
+    pub(crate) fn channel_to(&self, address: &str) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         connect_lazy(&endpoint, Arc::new(self.clone()))
     }

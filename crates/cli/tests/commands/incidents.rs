@@ -273,3 +273,28 @@ async fn the_settings_extend_the_log_to_every_write_and_a_replay_logs_nothing() 
     assert!(slow.iter().any(|line| line.contains("waited_ms=")));
     assert!(!logs.contains(SECRET));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_one_of_the_same_name_replaces_is_logged_with_both_clients() {
+    let cluster = TestCluster::with_flags(1, &[]).await;
+    let mut workers = Vec::new();
+    for _ in 0..2 {
+        let client = quorate_client::Client::connect(cluster.local.seeds()).unwrap();
+        let worker = quorate_client::Worker::pool(&client, "shards", "twin");
+        workers.push((worker.start(async |_| Ok(())).await.unwrap(), client));
+    }
+    wait_until("the line is written", async || {
+        logs(&cluster).contains("quorate::expiry")
+    })
+    .await;
+    assert_one_line(
+        &look_up(&cluster, "Why was this node")[..1],
+        &[
+            "twin",
+            "shards",
+            "same name",
+            "old_client=127.0.0.1:",
+            "new_client=127.0.0.1:",
+        ],
+    );
+}

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::stream;
 use quorate_api::v1;
 use quorate_host::{Connection, entropy};
-use quorate_replica::{Leadership, ProcessStream, Unavailable, track_process};
+use quorate_replica::{Leadership, Unavailable};
 use quorate_server::Lifecycle;
 use quorate_server::status_message::{self, ClusterMembers};
 use quorate_types::{Member, NodeId};
@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status};
 use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::labels;
+use crate::session::crashes::{CrashDetector, ProcessStream};
 use crate::{deadline, status};
 
 /// An unchanged topology is resent this often: within the 5 s that `cluster.proto` promises, despite transit.
@@ -41,6 +42,7 @@ const STAGGER_WINDOW_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster {
     context: ServiceContext,
+    crashes: Arc<CrashDetector>,
     /// Each open topology stream holds a clone, so the reference count counts the listeners.
     listeners: Arc<()>,
     /// Leadership changes, delayed by [`ELECTION_WAIT`], for staggered streams. Otherwise each step of
@@ -49,7 +51,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn start(context: ServiceContext, lifecycle: &Lifecycle) -> Self {
+    pub(super) fn start(context: ServiceContext, crashes: Arc<CrashDetector>, lifecycle: &Lifecycle) -> Self {
         let (publish, debounced) = watch::channel(Leadership::default());
         let mut leadership = context.replica().leadership();
         let debouncing = async move {
@@ -63,6 +65,7 @@ impl Cluster {
             .spawn(lifecycle.abort.clone().run_until_cancelled_owned(debouncing));
         Self {
             context,
+            crashes,
             listeners: Arc::default(),
             debounced,
         }
@@ -86,7 +89,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let connection = request.extensions().get::<Connection>();
         let process = labels::process(request.metadata()).zip(connection.cloned());
         let watch = TopologyWatch {
-            _process: process.map(|(id, connection)| track_process(self.context.replica(), id, connection)),
+            _process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
             context: self.context.clone(),
             listeners: Arc::clone(&self.listeners),
             skip_stagger: request.get_ref().hurried,

@@ -40,6 +40,7 @@ use tower::util::MapResponseLayer;
 use crate::auth::Authorizer;
 use crate::context::ServiceContext;
 use crate::limits::PROBE_BYTES_MAX;
+use crate::session::crashes::CrashDetector;
 use crate::session::registry::StreamRegistry;
 use crate::status;
 
@@ -62,8 +63,9 @@ pub fn start(
         Arc::clone(&authorizer),
         lifecycle.stopping.clone(),
     );
-    let cluster = cluster::Cluster::start(context.clone(), lifecycle);
-    let registry = Arc::new(StreamRegistry::new(lifecycle.tasks.clone()));
+    let registry = Arc::new(StreamRegistry::new(Arc::clone(&requests)));
+    let crashes = CrashDetector::start(replica.clone(), Arc::clone(&registry), lifecycle);
+    let cluster = cluster::Cluster::start(context.clone(), Arc::clone(&crashes), lifecycle);
     lifecycle
         .tasks
         .spawn(Arc::clone(&registry).serve_probes(replica.clone(), lifecycle.abort.clone()));
@@ -76,17 +78,19 @@ pub fn start(
     let ids = ids::Ids(context.clone());
     let priorities = leader_priorities::LeaderPriorities(context.clone());
     let members = members::Members(context.clone());
-    let paths = v1::paths_server::PathsServer::new(paths::Paths(Arc::clone(&registry.path_changes)));
+    let paths = v1::paths_server::PathsServer::new(paths::Paths(Arc::clone(&crashes)));
     let pool_health = pool_health::PoolHealth(context.clone());
     let pool_items = pool_items::PoolItems(context.clone());
     let pools = pools::Pools {
         context: context.clone(),
         registry: Arc::clone(&registry),
+        crashes: Arc::clone(&crashes),
     };
     let roles = roles::Roles(context.clone());
     let sessions = sessions::Sessions {
         context: context.clone(),
         registry: Arc::clone(&registry),
+        crashes: Arc::clone(&crashes),
     };
     let snapshots = snapshots::Snapshots::new(context.clone());
     let policies = policies::Policies(context.clone());

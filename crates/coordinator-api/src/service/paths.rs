@@ -1,4 +1,4 @@
-//! The `Paths` service: responds to a client's probes, and records which connections are relayed.
+//! The `Paths` service: responds to a client's probes, and records which connections are relayed or replaced.
 
 use std::sync::Arc;
 
@@ -7,18 +7,19 @@ use quorate_host::Connection;
 use tonic::{Request, Response};
 
 use super::handler::RpcResult;
-use crate::session::path_changes::PathChanges;
+use crate::session::crashes::CrashDetector;
 
-pub(super) struct Paths(pub(super) Arc<PathChanges>);
+pub(super) struct Paths(pub(super) Arc<CrashDetector>);
 
 #[tonic::async_trait]
 impl v1::paths_server::Paths for Paths {
     async fn probe(&self, request: Request<v1::ProbePathRequest>) -> RpcResult<v1::ProbePathResponse> {
         let (_, extensions, probe) = request.into_parts();
         if let Some(connection) = extensions.get::<Connection>().filter(|_| probe.relayed) {
-            self.0.on_relayed(connection, probe.replaces);
-        } else if probe.replaces != 0 {
-            self.0.on_announced(probe.replaces);
+            let _ = connection.mark_relayed();
+        }
+        if probe.replaces != 0 {
+            self.0.on_replacement_announced(probe.replaces);
         }
         let mut response = v1::ProbePathResponse::default();
         response.padding = probe.padding;

@@ -15,6 +15,7 @@ use crate::context::ServiceContext;
 use crate::convert::pool::proposal;
 use crate::convert::write::request_id;
 use crate::convert::{Malformed, WorkerLookupError, labels};
+use crate::session::crashes::CrashDetector;
 use crate::session::order_window::OrderWindow;
 use crate::session::pool_stream::PoolStream;
 use crate::session::registry::StreamRegistry;
@@ -24,6 +25,7 @@ use crate::{deadline, status};
 pub(super) struct Pools {
     pub(super) context: ServiceContext,
     pub(super) registry: Arc<StreamRegistry>,
+    pub(super) crashes: Arc<CrashDetector>,
 }
 
 impl Pools {
@@ -62,6 +64,7 @@ impl v1::pools_server::Pools for Pools {
             requests: Requests::new(request.into_inner()),
             context: self.context.clone(),
             registry: Arc::clone(&self.registry),
+            crashes: Arc::clone(&self.crashes),
         };
         Ok(Response::new(Box::pin(stream.responses())))
     }

@@ -10,12 +10,14 @@ use tonic::{Request, Response, Streaming};
 use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::labels;
+use crate::session::crashes::CrashDetector;
 use crate::session::registry::StreamRegistry;
 use crate::session::stream::AttachStream;
 
 pub(super) struct Sessions {
     pub(super) context: ServiceContext,
     pub(super) registry: Arc<StreamRegistry>,
+    pub(super) crashes: Arc<CrashDetector>,
 }
 
 #[tonic::async_trait]
@@ -33,6 +35,7 @@ impl v1::sessions_server::Sessions for Sessions {
             process,
             self.context.clone(),
             registry,
+            Arc::clone(&self.crashes),
         );
         let messages = stream::unfold(stream, |mut stream| async move {
             let message = stream.next().await?;

@@ -1,5 +1,6 @@
 //! The steps that all kinds of session stream share: renewing, committing, closing, and noticing a break.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
@@ -12,6 +13,7 @@ use quorate_types::Epoch;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
+use super::crashes::CrashDetector;
 use super::notifier::Notifier;
 use super::registry::Registration;
 use crate::context::ServiceContext;
@@ -116,6 +118,7 @@ pub(super) struct SessionGuard {
     /// `None` for a pool, and if the worker does not accept assignments.
     pub(super) notifier: Option<Notifier>,
     pub(super) context: ServiceContext,
+    pub(super) crashes: Arc<CrashDetector>,
     pub(super) ended_cleanly: bool,
 }
 
@@ -127,13 +130,10 @@ impl Drop for SessionGuard {
         if was_current
             && is_serving
             && !self.ended_cleanly
-            && let Ok(sessions) = self.context.replica().sessions()
+            && let Some(connection) = self.connection.take()
         {
-            self.registration.on_stream_broken(
-                self.connection.take(),
-                sessions,
-                self.context.replica().clone(),
-            );
+            self.crashes
+                .on_stream_broken(self.registration.session, connection);
         }
     }
 }

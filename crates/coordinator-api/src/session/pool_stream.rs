@@ -1,5 +1,6 @@
 //! Serves one `Pools.JoinPool` call. pool.proto has the protocol.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::{Stream, stream};
@@ -7,7 +8,7 @@ use quorate_api::v1;
 use quorate_api::v1::join_pool_request::Kind as RequestKind;
 use quorate_api::v1::join_pool_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
-use quorate_coordinator::{CoordinatorReply, LeaseId, PoolChange, PoolView, WorkCommand};
+use quorate_coordinator::{CoordinatorReply, LeaseId, POOL_WORKER_KIND, PoolChange, PoolView, WorkCommand};
 use quorate_host::Connection;
 use quorate_machine::Reply;
 use quorate_server::status_message::millis;
@@ -17,6 +18,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
+use super::crashes::CrashDetector;
 use super::lifecycle::{
     ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, StreamEnd, close, closed, leader_changed, renew,
     shutdown_message,
@@ -41,6 +43,7 @@ pub(crate) struct PoolStream {
     pub(crate) connection: Option<Connection>,
     pub(crate) context: ServiceContext,
     pub(crate) registry: Arc<StreamRegistry>,
+    pub(crate) crashes: Arc<CrashDetector>,
 }
 
 struct Joined {
@@ -84,6 +87,10 @@ impl PoolStream {
         }
     }
 
+    fn client(&self) -> Option<SocketAddr> {
+        self.connection.as_ref()?.remote()
+    }
+
     async fn open(&mut self, joined: &mut Option<Joined>) -> Result<ResponseKind, StreamEnd> {
         let open = match timeout(FIRST_REQUEST_TIMEOUT, self.receive()).await {
             Ok(Ok(RequestKind::Open(open))) => open,
@@ -98,7 +105,8 @@ impl PoolStream {
             .map_err(Err)?;
         let grant = renewed.map_err(|_| fenced())?;
         // The state is read after the registration, so that the session's end cannot be missed.
-        let registration = self.registry.register(id, epoch);
+        let registration = self.registry.register(id, epoch, self.client());
+        self.crashes.on_stream_opened(id);
         let pool = self.pool(id)?;
         let session = pool.session(id).ok_or_else(fenced)?;
         *joined = Some(Joined {
@@ -108,6 +116,7 @@ impl PoolStream {
                 connection: self.connection.clone(),
                 notifier: None,
                 context: self.context.clone(),
+                crashes: Arc::clone(&self.crashes),
                 ended_cleanly: false,
             },
             updates: self.registry.pending_updates.subscribe(
@@ -144,9 +153,19 @@ impl PoolStream {
                 PoolChange::Join { worker, ttl_ms }
             }
         };
+        let replacement = (self.context.replica().stale_image().ok())
+            .and_then(|image| image.pool(&open.pool)?.session_of(POOL_WORKER_KIND, &open.name))
+            .map(|old| self.registry.replacement(old, Some(&open.pool), self.client()));
         let proposal = pool::proposal(open.pool, join).map_err(status::malformed)?;
         match self.context.propose(&proposal, deadline).await? {
-            Reply::Coordinator(CoordinatorReply::SessionOpened { session, epoch, .. }) => {
+            Reply::Coordinator(CoordinatorReply::SessionOpened {
+                session,
+                epoch,
+                replaced,
+            }) => {
+                if let Some(replacement) = replaced.and(replacement) {
+                    self.registry.log.log_replacement(&replacement);
+                }
                 Ok((session, epoch))
             }
             _ => Err(Status::internal("a join had the result of another command")),

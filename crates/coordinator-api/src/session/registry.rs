@@ -1,44 +1,26 @@
 //! Maps each worker session to its gRPC stream, and ends the stream once the session has ended.
 //!
-//! A broken stream marks its session as suspect (it expires soon unless it is resumed) only if:
-//!
-//! - The session has no newer stream, so a worker that has already reconnected is not affected.
-//! - This replica is the leader and is not stopping. Otherwise the break says nothing about the worker.
-//! - The server did not close the connection as unresponsive. A slow worker keeps its full TTL.
-//! - The stream is not forwarded, and its connection is neither relayed nor being replaced by a relayed one.
-//! - It is not one of [most streams that break at once](super::mass_breaks).
-//!
 //! One task watches the state for all streams, and records in [`super::pending_updates`] which assignment
 //! changes each worker must be sent.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind};
-use quorate_host::{Connection, EndReason};
+use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind, Session};
 use quorate_machine::StateImage;
-use quorate_replica::{Replica, Sessions, WatchCancelled, Watcher, restore_session_ttl};
+use quorate_replica::{Replica, WatchCancelled, Watcher, watch_without_limit};
+use quorate_server::{Replacement, RequestLog};
 use quorate_state::Change;
 use quorate_types::{Epoch, Revision};
-use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use super::mass_breaks::MassBreaks;
-use super::path_changes::PathChanges;
 use super::pending_updates::{PendingUpdates, RecentHistory};
 use super::probes::{Prober, Probes, serve_planner};
-use super::short_grace::promote_standbys;
-
-/// The delay before retrying when the replica is at its limit of watchers.
-const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// When a connection ends, its streams are dropped first, and the cause is known within this time. If it is
-/// still unknown then, the connection is alive and the client cancelled only this stream.
-const CONNECTION_END_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Keepalives are processed in batches at this interval, so that one ReadIndex round covers many of them,
 /// which saves CPU. A request that follows a keepalive on the same stream waits as well.
@@ -49,18 +31,13 @@ const KEEPALIVE_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// and cause another election.
 const CONCURRENT_UPDATES_MAX: usize = 1;
 
-#[derive(Debug)]
 pub(crate) struct StreamRegistry {
     state: Mutex<State>,
-    /// Locked while a session is suspected or restored, so that no suspicion follows its own undoing.
-    breaks: Mutex<MassBreaks>,
     pub(super) pending_updates: Arc<PendingUpdates>,
-    pub(crate) path_changes: Arc<PathChanges>,
     /// A stream holds a permit while it builds an assignment message.
     pub(super) update_permits: Arc<Semaphore>,
     started: Instant,
-    /// Tracks the tasks that check broken streams. The server joins them.
-    tasks: TaskTracker,
+    pub(super) log: Arc<RequestLog>,
 }
 
 #[derive(Debug, Default)]
@@ -74,12 +51,12 @@ struct Stream {
     stream_id: u64,
     epoch: Epoch,
     session_ended: CancellationToken,
+    client: Option<SocketAddr>,
     /// Only the streams of pools have one.
     prober: Option<Prober>,
 }
 
 /// Registers a stream for its session until it is dropped.
-#[derive(Debug)]
 pub(crate) struct Registration {
     registry: Arc<StreamRegistry>,
     pub(crate) session: LeaseId,
@@ -89,15 +66,13 @@ pub(crate) struct Registration {
 }
 
 impl StreamRegistry {
-    pub(crate) fn new(tasks: TaskTracker) -> Self {
+    pub(crate) fn new(log: Arc<RequestLog>) -> Self {
         Self {
             state: Mutex::default(),
-            breaks: Mutex::default(),
             pending_updates: Arc::default(),
-            path_changes: Arc::default(),
             update_permits: Arc::new(Semaphore::new(CONCURRENT_UPDATES_MAX)),
             started: Instant::now(),
-            tasks,
+            log,
         }
     }
 
@@ -108,7 +83,12 @@ impl StreamRegistry {
     }
 
     /// Registers a session's stream, replacing its previous stream.
-    pub(crate) fn register(self: &Arc<Self>, session: LeaseId, epoch: Epoch) -> Registration {
+    pub(crate) fn register(
+        self: &Arc<Self>,
+        session: LeaseId,
+        epoch: Epoch,
+        client: Option<SocketAddr>,
+    ) -> Registration {
         let mut state = self.lock();
         state.last_stream_id += 1;
         let (stream_id, session_ended) = (state.last_stream_id, CancellationToken::new());
@@ -118,6 +98,7 @@ impl StreamRegistry {
                 stream_id,
                 epoch,
                 session_ended: session_ended.clone(),
+                client,
                 prober: None,
             },
         );
@@ -134,7 +115,23 @@ impl StreamRegistry {
         self.lock().streams.contains_key(&session)
     }
 
-    fn prober(&self, session: LeaseId) -> Option<Prober> {
+    /// The log line for a new session of `client` that replaces `old`. Build it first: the old stream ends with its session.
+    pub(super) fn replacement(
+        &self,
+        old: Session,
+        pool: Option<&str>,
+        client: Option<SocketAddr>,
+    ) -> Replacement {
+        Replacement {
+            session: old.id.0,
+            worker: old.worker.name,
+            pool: pool.map(str::to_owned),
+            old_client: self.lock().streams.get(&old.id).and_then(|stream| stream.client),
+            new_client: client,
+        }
+    }
+
+    pub(super) fn prober(&self, session: LeaseId) -> Option<Prober> {
         self.lock().streams.get(&session)?.prober.clone()
     }
 
@@ -151,27 +148,6 @@ impl StreamRegistry {
     fn lock(&self) -> MutexGuard<'_, State> {
         // No code panics while it holds the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn count_break(&self, session: LeaseId, sessions: &Sessions) {
-        let streams = self.lock().streams.len() + 1;
-        let mut breaks = self.breaks.lock().unwrap_or_else(PoisonError::into_inner);
-        let restored = breaks.record(session, streams);
-        if restored.len() > 1 {
-            tracing::warn!(
-                "most workers lost their streams at once, as when a proxy restarts; they keep their TTL"
-            );
-        }
-        for session in restored {
-            restore_session_ttl(sessions, session);
-        }
-    }
-
-    fn suspect_unless_path_is_blamed(&self, session: LeaseId, sessions: &Sessions) {
-        let breaks = self.breaks.lock().unwrap_or_else(PoisonError::into_inner);
-        if !breaks.blames_path(session) {
-            sessions.suspect(session);
-        }
     }
 
     fn end_stream(&self, session: LeaseId) {
@@ -215,9 +191,8 @@ impl StreamRegistry {
             let Some(image_now) = image() else {
                 return;
             };
-            let Ok(mut watcher) = replica.watch(image_now.revision().next()) else {
-                sleep(WATCH_RETRY_DELAY).await;
-                continue;
+            let Ok(mut watcher) = watch_without_limit(replica, image_now.revision().next()) else {
+                return;
             };
             // Only the leader has session streams.
             watcher.set_background();
@@ -246,7 +221,7 @@ impl StreamRegistry {
         let image = image().ok_or(WatchCancelled::Stopped)?;
         let mut updates = Vec::new();
         loop {
-            log_health(&image, &set.changes);
+            log_health(&image, &set.changes, &self.log);
             for change in &set.changes {
                 if let Some(session) = ended_session(change) {
                     self.end_stream(session);
@@ -282,8 +257,9 @@ async fn recent_history(image: &StateImage) -> RecentHistory {
     }
 }
 
-fn log_health(image: &StateImage, changes: &[Change]) {
-    for new in image.health_transitions(changes) {
+fn log_health(image: &StateImage, changes: &[Change], log: &RequestLog) {
+    let transitions = image.health_transitions(changes).into_iter();
+    for new in transitions.filter(|_| log.admits_health_line()) {
         tracing::info!(
             pool = new.pool,
             subject = new.subjects.join(", "),
@@ -338,52 +314,6 @@ impl Registration {
         }
         is_current
     }
-
-    /// Handles a broken stream after unregistering. Marks the session as suspect if the worker caused the
-    /// break and has not reconnected since.
-    pub(crate) fn on_stream_broken(
-        &self,
-        connection: Option<Connection>,
-        sessions: Sessions,
-        replica: Replica,
-    ) {
-        let (registry, session) = (Arc::clone(&self.registry), self.session);
-        registry.count_break(session, &sessions);
-        let may_be_path = |connection: &Connection| registry.path_changes.may_explain_break(connection);
-        if connection.as_ref().is_some_and(may_be_path) {
-            tracing::info!(
-                session = session.0,
-                "a worker that goes through another replica lost its stream; its session keeps its TTL"
-            );
-            return;
-        }
-        let check = async move {
-            if !worker_disconnected(connection).await {
-                tracing::info!(
-                    session = session.0,
-                    "a worker is not responding; its session will expire by TTL"
-                );
-            } else if !registry.has_stream(session) {
-                tracing::info!(session = session.0, "a worker's stream broke");
-                registry.suspect_unless_path_is_blamed(session, &sessions);
-                promote_standbys(&replica, session, |id| registry.prober(id)).await;
-            }
-        };
-        // Without a runtime, the process is shutting down.
-        if let Ok(runtime) = Handle::try_current() {
-            self.registry.tasks.spawn_on(check, &runtime);
-        }
-    }
-}
-
-/// Whether the worker, or a proxy in between, closed the stream or its connection.
-async fn worker_disconnected(connection: Option<Connection>) -> bool {
-    let Some(connection) = connection else {
-        return true;
-    };
-    let ended = timeout(CONNECTION_END_TIMEOUT, connection.wait_for_end()).await;
-    // A timeout means that only the stream was closed.
-    ended.is_err() || ended == Ok(EndReason::ClosedByClient)
 }
 
 impl Drop for Registration {
@@ -394,45 +324,21 @@ impl Drop for Registration {
 
 #[cfg(test)]
 mod tests {
-    use quorate_host::ServedConnection;
     use quorate_machine::Machine;
 
     use super::*;
 
     const SESSION: LeaseId = LeaseId(7);
 
-    #[tokio::test(start_paused = true)]
-    async fn worker_has_left_only_if_it_closed_the_stream_or_connection() {
-        use EndReason::{ClosedByClient, ClosedByServer, TimedOut};
-        let cases = [
-            ("the worker closed the connection", Some(ClosedByClient), true),
-            ("the worker did not respond", Some(TimedOut), false),
-            ("the server closed the connection", Some(ClosedByServer), false),
-            ("the worker closed only the stream", None, true),
-        ];
-        for (name, ended, want) in cases {
-            let served = ServedConnection::new(None);
-            let connection = Some(served.connection());
-            let (left, _alive) = tokio::join!(worker_disconnected(connection), async {
-                sleep(CONNECTION_END_TIMEOUT / 2).await;
-                match ended {
-                    Some(ended) => {
-                        served.report_end(ended);
-                        None
-                    }
-                    None => Some(served),
-                }
-            });
-            assert_eq!(left, want, "{name}");
-        }
-        assert!(worker_disconnected(None).await, "the connection is unknown");
+    fn registry() -> Arc<StreamRegistry> {
+        Arc::new(StreamRegistry::new(Arc::new(RequestLog::new(Default::default()))))
     }
 
     #[test]
     fn old_stream_does_not_unregister_its_replacement() {
-        let registry = Arc::new(StreamRegistry::new(TaskTracker::new()));
-        let old = registry.register(SESSION, Epoch(1));
-        let new = registry.register(SESSION, Epoch(1));
+        let registry = registry();
+        let old = registry.register(SESSION, Epoch(1), None);
+        let new = registry.register(SESSION, Epoch(1), None);
         assert!(!old.unregister(), "the session has moved to the new stream");
         assert!(registry.has_stream(SESSION));
         assert!(new.unregister());
@@ -443,17 +349,17 @@ mod tests {
 
     #[test]
     fn dropping_a_registration_unregisters_its_stream() {
-        let registry = Arc::new(StreamRegistry::new(TaskTracker::new()));
-        drop(registry.register(SESSION, Epoch(1)));
+        let registry = registry();
+        drop(registry.register(SESSION, Epoch(1), None));
         assert!(registry.lock().streams.is_empty());
     }
 
     #[test]
     fn ending_a_session_cancels_only_its_own_stream() {
-        let registry = Arc::new(StreamRegistry::new(TaskTracker::new()));
+        let registry = registry();
         let (one, other) = (
-            registry.register(SESSION, Epoch(1)),
-            registry.register(LeaseId(8), Epoch(2)),
+            registry.register(SESSION, Epoch(1), None),
+            registry.register(LeaseId(8), Epoch(2), None),
         );
         registry.end_stream(SESSION);
         registry.end_stream(LeaseId(9));

@@ -2,11 +2,12 @@
 //!
 //! A keepalive is acknowledged only after a ReadIndex round confirms the renewal. An election or a short
 //! partition delays the response, and never ends the session. If another replica leads, the stream ends with
-//! a redirect. A broken stream marks the session as suspect, so that it expires unless the worker resumes it
-//! soon; an orderly end does not. `Why::Fenced` tells the worker that its session has ended for good. A
+//! a redirect. After a broken stream, but not after an orderly end, [`super::crashes`] checks whether the
+//! worker has crashed. `Why::Fenced` tells the worker that its session has ended for good. A
 //! worker's reports on its assignments are acknowledged once committed.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -30,6 +31,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
+use super::crashes::CrashDetector;
 use super::lifecycle::{
     ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, close, closed, leader_changed, renew,
     shutdown_message,
@@ -52,6 +54,7 @@ pub(crate) struct AttachStream {
     process: Option<u64>,
     context: ServiceContext,
     registry: Arc<StreamRegistry>,
+    crashes: Arc<CrashDetector>,
     phase: Phase,
 }
 
@@ -93,6 +96,7 @@ impl AttachStream {
         process: Option<u64>,
         context: ServiceContext,
         registry: Arc<StreamRegistry>,
+        crashes: Arc<CrashDetector>,
     ) -> Self {
         Self {
             requests: Requests::new(requests),
@@ -101,6 +105,7 @@ impl AttachStream {
             process,
             context,
             registry,
+            crashes,
             phase: Phase::Opening,
         }
     }
@@ -126,7 +131,7 @@ impl AttachStream {
                 self.finish_cleanly();
                 Some(Ok(response(ResponseKind::Closed(closed))))
             }
-            // Dropping the guard marks the session as suspect.
+            // Dropping the guard starts the check for a crash.
             Action::Fail(status) => {
                 self.phase = Phase::Finished;
                 Some(Err(status))
@@ -143,6 +148,10 @@ impl AttachStream {
             guard.ended_cleanly = true;
         }
         self.phase = Phase::Finished;
+    }
+
+    fn client(&self) -> Option<SocketAddr> {
+        self.connection.as_ref()?.remote()
     }
 
     async fn open(&mut self) -> Action {
@@ -196,8 +205,14 @@ impl AttachStream {
                 }
                 let sessions = self.context.replica().sessions().map_err(fail)?;
                 let worker = with_process(worker, self.process);
+                let replacement = (self.context.replica().stale_image().ok())
+                    .and_then(|image| image.session_of(worker.kind, &worker.name))
+                    .map(|old| self.registry.replacement(old, None, self.client()));
                 let granted = sessions.open(worker, ttl_ms, deadline).await.map_err(fail)?;
                 let grant = granted.map_err(|rejection| Action::Fail(status::rejected(rejection)))?;
+                if let Some(replacement) = replacement {
+                    self.registry.log.log_replacement(&replacement);
+                }
                 Ok((grant, false))
             }
             OpenRequest::Resume { session, epoch } => {
@@ -216,7 +231,8 @@ impl AttachStream {
     /// Registers the stream. `known_revision` is set if the worker accepts assignments, and is the
     /// revision up to which it has received them.
     fn on_opened(&mut self, grant: SessionGrant, resumed: bool, known_revision: Option<Revision>) -> Action {
-        let registration = self.registry.register(grant.session, grant.epoch);
+        let registration = self.registry.register(grant.session, grant.epoch, self.client());
+        self.crashes.on_stream_opened(grant.session);
         let stale = self.context.replica().read_stale();
         let image = stale.ok().map(|stale| stale.image);
         let session = image.as_ref().and_then(|image| image.session(grant.session));
@@ -238,6 +254,7 @@ impl AttachStream {
             connection: self.connection.clone(),
             notifier,
             context: self.context.clone(),
+            crashes: Arc::clone(&self.crashes),
             ended_cleanly: false,
         });
         Action::Send(ResponseKind::Opened(v1::SessionOpened {

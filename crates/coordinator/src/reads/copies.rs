@@ -51,14 +51,23 @@ impl CoordinatorState {
         scan(&self.metadata.rows, WORK_ITEMS.prefix(kind), after.as_deref())
     }
 
-    /// The sessions to probe when this one's connection has closed; none if it gets only the ordinary grace.
+    /// The sessions that have a ready copy of this one's items; none if it gets only the ordinary grace.
     pub fn standby_peers(&self, owner: LeaseId) -> Vec<Session> {
-        let is_eligible = |own: Session| own.worker.prepares() && !own.worker.is_strict();
-        if self.policy(POOL_KIND).standbys == 0 || !self.session(owner).is_some_and(is_eligible) {
+        let is_eligible = |own: &Session| own.worker.prepares() && !own.worker.is_strict();
+        let has_standbys = self.policy(POOL_KIND).standbys > 0;
+        let Some(own) = self.session(owner).filter(|own| has_standbys && is_eligible(own)) else {
             return Vec::new();
-        }
-        let sessions = self.workers().filter_map(|worker| self.session(worker.session?));
-        sessions
+        };
+        let holders: BTreeSet<_> = self
+            .assignments(own.worker_or_session_id())
+            .filter_map(|run| self.work_state(run.work))
+            .flat_map(|item| item.copies)
+            .filter(|copy| copy.ready)
+            .map(|copy| copy.worker)
+            .collect();
+        holders
+            .into_iter()
+            .filter_map(|holder| self.session(self.worker(holder)?.session?))
             .filter(|peer| peer.id != owner && peer.worker.prepares())
             .collect()
     }
@@ -71,8 +80,7 @@ impl CoordinatorState {
             .map(|peer| (peer.worker_or_session_id(), peer.opened_at))
             .collect();
         let from = self.session(owner).and_then(|session| session.work_as);
-        // When many connections close together, the workers are probably alive.
-        let Some(worker) = from.filter(|_| 2 * targets.len() > peers.len()) else {
+        let Some(worker) = from.filter(|_| !targets.is_empty()) else {
             return Vec::new();
         };
         // A ready copy shows that a worker which has crashed is up again.

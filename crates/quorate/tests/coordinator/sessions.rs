@@ -24,7 +24,7 @@ fn worker(name: &str) -> v1::Worker {
     }
 }
 
-/// A worker's raw session stream. Dropping it breaks the stream.
+/// A worker's raw session stream. Dropping it closes its connection.
 pub(crate) struct SessionStream {
     pub(crate) requests: mpsc::Sender<v1::AttachRequest>,
     responses: Streaming<v1::AttachResponse>,
@@ -228,13 +228,14 @@ async fn a_broken_stream_ends_its_session_after_the_grace_period_unless_it_is_re
     again.keep_alive().await;
     moved_to.keep_alive().await;
 
-    // A worker that half-closes its stream without closing the session is treated as crashed.
+    // A worker that ends its stream, and later its connection, without closing the session is treated as crashed.
     let SessionStream {
         requests,
         mut responses,
     } = again;
     drop(requests);
     assert!(with_timeout(responses.message()).await.unwrap().is_none());
+    drop(responses);
     wait_until_ended(&client, resumed.session_id).await;
     client.close().await;
     cluster.stop().await;

@@ -24,7 +24,6 @@ use crate::base::tasks::TaskGroup;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::log_comparison::LogComparison;
 use crate::requests::read_index::contact::ContactMonitor;
-use crate::services::client_processes::ClientProcesses;
 use crate::state::memory::gauge::MemoryGauge;
 
 pub(crate) struct ReplicaInner {
@@ -47,7 +46,6 @@ pub(crate) struct ReplicaInner {
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
     pub(crate) reporter: ConsoleReporter,
     pub(crate) call_connections: CallConnections,
-    pub(crate) client_processes: ClientProcesses,
     pub(crate) expiries: ExpiryReports,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
     pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,

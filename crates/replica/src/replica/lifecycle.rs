@@ -36,7 +36,6 @@ use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::log_comparison::LogComparison;
 use crate::consensus::transport::lookups::{continue_slow_lookups, wait_for_dns};
 use crate::requests::read_index::contact::ContactMonitor;
-use crate::services::client_processes::ClientProcesses;
 
 /// How long a stopping leader tries to transfer leadership before it stops anyway.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -103,7 +102,6 @@ impl Replica {
             last_change: watch::Sender::default(),
             reporter: ConsoleReporter::default(),
             call_connections: CallConnections::default(),
-            client_processes: ClientProcesses::default(),
             expiries: ExpiryReports::new(EXPIRY_BATCHES_MAX),
             auth_warnings: OnceLock::new(),
             program_warnings: OnceLock::new(),

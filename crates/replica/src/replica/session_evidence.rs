@@ -3,18 +3,24 @@
 use std::sync::Arc;
 
 use quorate_coordinator::LeaseId;
-use quorate_host::Connection;
+use quorate_types::Revision;
 use tokio::sync::broadcast;
 
 use super::handle::Replica;
 use crate::base::expiry::Expiry;
-use crate::services::client_processes::ProcessStream;
+use crate::base::unavailable::Unavailable;
 use crate::services::leases::sessions::Sessions;
+use crate::state::watch::Watcher;
 
-/// Records that the client process `id` has opened a topology stream on `connection`.
-#[must_use]
-pub fn track_process(replica: &Replica, id: u64, connection: Connection) -> ProcessStream {
-    replica.inner().client_processes.on_stream_opened(id, connection)
+/// Records that the threads which read keepalives are running. Call it every 250 ms: sessions do not age during a
+/// much longer gap.
+pub fn record_clients_served(sessions: &Sessions) {
+    sessions.lessor.record_clients_served();
+}
+
+/// Like [`Replica::watch`], for a task of the replica itself, which clients must not lock out.
+pub fn watch_without_limit(replica: &Replica, from: Revision) -> Result<Watcher, Unavailable> {
+    Ok(replica.components()?.watches.watch_without_limit(from))
 }
 
 /// Undoes [`Sessions::suspect`], unless the session is already expiring.

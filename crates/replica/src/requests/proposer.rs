@@ -38,7 +38,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: batcher::BatchQueue<QueuedProposal>,
-    /// The queue for proposals that need not wait for a new cluster's feature level.
+    /// See [`Self::ahead_of_clients`].
     bypass_queue: batcher::BatchQueue<QueuedProposal>,
     memory: Arc<MemoryGauge>,
     pub(crate) admission: AdmissionControl,
@@ -93,10 +93,11 @@ impl Proposer {
         )
     }
 
-    /// Returns the proposer for the command that sets the feature level, which must not wait for that level.
-    pub(crate) fn without_feature_level_wait(&self) -> Self {
+    /// Returns a proposer that waits neither behind the queued proposals nor for a new cluster's feature level.
+    pub(crate) fn ahead_of_clients(&self) -> Self {
         Self {
             queue: self.bypass_queue.clone(),
+            admission: AdmissionControl::new(OVERLOADED),
             ..self.clone()
         }
     }

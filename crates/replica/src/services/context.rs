@@ -1,16 +1,13 @@
 //! The dependencies of the leader's background jobs.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 
-use super::client_processes::ClientProcesses;
 use super::progress::ProgressReports;
 use super::worker_probes::WorkerProbes;
 use crate::base::expiry::ExpiryReports;
-use crate::base::leadership::LeaderChange;
 use crate::base::metrics::PlanningMetrics;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::term::LeaderTermChange;
@@ -30,10 +27,7 @@ pub(crate) struct JobContext {
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) read_barrier: ReadBarrier,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) last_leader_change: watch::Receiver<Option<LeaderChange>>,
-    pub(crate) client_processes: ClientProcesses,
     pub(crate) expiries: ExpiryReports,
-    pub(crate) session_grace: Duration,
     /// The newest leader term in the log, and the term of the entries just before it.
     pub(crate) last_term_change: watch::Receiver<Option<LeaderTermChange>>,
     pub(crate) planning_metrics: PlanningMetrics,

@@ -33,7 +33,7 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Raises the level whenever possible, until it is the highest or until `term_ended`.
 pub(crate) async fn run(context: JobContext, term_ended: CancellationToken) {
-    let proposer = context.proposer.without_feature_level_wait();
+    let proposer = context.proposer.ahead_of_clients();
     let (started, mut peer_changes) = (Instant::now(), context.peer_table.subscribe());
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -5,7 +5,6 @@
 //! through proposals, so one that briefly outlives its term does no harm.
 
 pub(crate) mod client_eviction;
-pub(crate) mod client_processes;
 pub(crate) mod compaction;
 pub(crate) mod context;
 pub(crate) mod feature_level;
@@ -97,12 +96,6 @@ impl LeaderServices {
             term_ended.clone(),
         ));
         services.spawn(leases::handover::run(
-            self.context.clone(),
-            Arc::clone(&self.lessor),
-            term,
-            term_ended.clone(),
-        ));
-        services.spawn(leases::missing::run(
             self.context.clone(),
             Arc::clone(&self.lessor),
             term,

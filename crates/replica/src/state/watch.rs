@@ -65,19 +65,24 @@ impl WatchRegistry {
     }
 
     pub(crate) fn watch(&self, from: Revision) -> Result<Watcher, Unavailable> {
-        let slot = Slot(Arc::clone(&self.slots));
-        if self.slots.fetch_add(1, Ordering::Relaxed) >= WATCHERS_MAX {
-            // Dropping `slot` undoes the increment.
+        let watcher = self.watch_without_limit(from);
+        if self.watcher_count() > WATCHERS_MAX {
             return Err(Unavailable::Overloaded { what: "watchers" });
         }
-        Ok(Watcher {
+        Ok(watcher)
+    }
+
+    /// For the replica's own tasks, which must run even if clients hold all slots.
+    pub(crate) fn watch_without_limit(&self, from: Revision) -> Watcher {
+        self.slots.fetch_add(1, Ordering::Relaxed);
+        Watcher {
             next: from,
             announced: self.applied_state.subscribe(),
             applied_state: self.applied_state.clone(),
             page: VecDeque::new(),
             demand: Some(self.applied_state.commit_demand.watch()),
-            _slot: slot,
-        })
+            _slot: Slot(Arc::clone(&self.slots)),
+        }
     }
 }
 

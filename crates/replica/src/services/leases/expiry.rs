@@ -43,14 +43,7 @@ pub(crate) async fn run(
     start_revision: Revision,
     term_ended: CancellationToken,
 ) {
-    let mut watcher = match context.watches.watch(start_revision.next()) {
-        Ok(watcher) => watcher,
-        Err(error) => {
-            tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
-                 term");
-            return;
-        }
-    };
+    let mut watcher = context.watches.watch_without_limit(start_revision.next());
     let mut kv_leases = context.applied_state.subscribe_kv_leases();
     // Pick up the leases granted since the timers started.
     lessor.sync_leases(&context.applied_state.image().kv_leases());
@@ -62,10 +55,7 @@ pub(crate) async fn run(
                 Err(WatchCancelled::Stopped) => return,
                 // The watch fell too far behind. Restart the timers from the current state.
                 Err(WatchCancelled::Compacted { .. }) => {
-                    match context.watches.watch(start_timers(&context, &lessor, term).next()) {
-                        Ok(fresh) => watcher = fresh,
-                        Err(_) => return,
-                    }
+                    watcher = context.watches.watch_without_limit(start_timers(&context, &lessor, term).next());
                 }
             },
             () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
@@ -131,7 +121,12 @@ async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases:
         Arc::from_iter(leases.iter().filter_map(|lease| describe(&image, lessor, *lease)))
     };
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
-    match context.proposer.propose(&expiry, None, deadline).await {
+    // A large fleet's reports can fill the ordinary queue for seconds.
+    let proposer = match expiry {
+        Command::Coordinator(_) => context.proposer.ahead_of_clients(),
+        _ => context.proposer.clone(),
+    };
+    match proposer.propose(&expiry, None, deadline).await {
         // An expiry is never rejected, because unknown leases are skipped.
         Ok(_) => {
             lessor.on_expired(leases);

@@ -13,9 +13,10 @@
 //! after that period, unless the holder returns ([`super::orphans`]). The period begins no earlier than this
 //! leader's term. With that setting, a lease whose holder may be stuck at an unresponsive replica also gets
 //! [`UNRESPONSIVE_REPLICA_EXTENSION`]. Neither applies to a [fenced](super::fenced) lease, which ends early
-//! only by [eviction](super::eviction). No etcd lease ages during an [outage](super::outages).
+//! only by [eviction](super::eviction). No lease or session ages during an [outage](super::outages).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -47,8 +48,7 @@ const RECHECK_DELAY_MIN: Duration = Duration::from_millis(10);
 const JITTER: f64 = 0.1;
 /// After a leader change, no session expires during the reconnect period, because a late worker is more
 /// likely overloaded than dead. The period is [`session_resume_time`] times this factor, and restarts
-/// whenever a session resumes. (Without the restart, a test on two overloaded cores, where resuming took 23
-/// s, lost 684 of 10,000 sessions.)
+/// whenever a session resumes.
 const RECONNECT_FACTOR: u32 = 3;
 /// However often leaders change and other sessions return, a session lasts at most this much longer than its
 /// TTL and one reconnect period.
@@ -104,6 +104,10 @@ struct TermTimers {
     orphans: Option<OrphanTimers>,
     timed_leases: KvLeases,
     outages: Outages,
+    /// The time in which the client threads read no keepalive, although Raft may have run. Only sessions get it back.
+    client_stalls: Outages,
+    /// The grace period of each session whose worker seems to have crashed.
+    graces: BTreeMap<LeaseId, Range<Duration>>,
     evictions: Evictions,
     /// Leases whose expiry may be in the log. They are never renewed, and it is proposed until it is applied.
     undecided: BTreeSet<LeaseKey>,
@@ -151,10 +155,27 @@ impl TermTimers {
         }
     }
 
-    /// When an etcd lease's TTL ends if outages do not count. `None` if no outage affects the lease.
+    /// When a session's TTL or grace period ends if outages and stalls do not count.
+    fn session_expiry(&self, session: LeaseId, now: Duration) -> Option<Duration> {
+        let end_of = |period: &Range<Duration>| {
+            let stalled = self.client_stalls.since(period.start, now);
+            period.end + stalled.max(self.outages.since(period.start, now))
+        };
+        let timer = LeaseKey::Session(session);
+        let ttl = self.timers.ttl_began(timer)?..self.timers.ttl_ends(timer)?;
+        self.graces
+            .get(&session)
+            .into_iter()
+            .chain([&ttl])
+            .map(end_of)
+            .min()
+    }
+
+    /// When a lease ends if outages do not count. `None` for an etcd lease that no outage affects.
     fn expiry_without_outages(&self, lease: LeaseKey, now: Duration) -> Option<Duration> {
-        let LeaseKey::Kv(grant) = lease else {
-            return None;
+        let grant = match lease {
+            LeaseKey::Session(session) => return self.session_expiry(session, now),
+            LeaseKey::Kv(grant) => grant,
         };
         let lost = self.outages.since(self.timers.ttl_began(lease)?, now);
         if lost.is_zero()
@@ -318,6 +339,8 @@ impl Lessor {
                 .map(|grace| OrphanTimers::new(self.started, now, grace)),
             timed_leases,
             outages: Outages::default(),
+            client_stalls: Outages::default(),
+            graces: BTreeMap::new(),
             evictions,
             undecided,
         });
@@ -353,13 +376,19 @@ impl Lessor {
     pub(super) fn needs_confirmations(&self) -> bool {
         self.running()
             .as_ref()
-            .is_some_and(|running| running.timers.has_unrenewed() || running.timed_leases.count() > 0)
+            .is_some_and(|running| running.timers.len() > 0)
     }
 
     /// Ends the current outage, if there is one. Another begins unless this is called again in time.
     pub(super) fn record_availability(&self) {
         if let Some(running) = self.running().as_mut() {
             running.outages.on_confirmed(self.now());
+        }
+    }
+
+    pub(crate) fn record_clients_served(&self) {
+        if let Some(running) = self.running().as_mut() {
+            running.client_stalls.on_confirmed(self.now());
         }
     }
 
@@ -416,6 +445,7 @@ impl Lessor {
     pub(super) fn on_session_ended(&self, lease: LeaseId) {
         if let Some(running) = self.running().as_mut() {
             running.timers.stop(LeaseKey::Session(lease));
+            running.graces.remove(&lease);
         }
     }
 
@@ -468,6 +498,7 @@ impl Lessor {
         let timer = LeaseKey::Session(lease);
         let is_first_renewal = running.timers.is_unrenewed(timer);
         let ttl = running.timers.renew(timer, arrived)?;
+        running.graces.remove(&lease);
         if is_first_renewal {
             running.reconnecting_until = running
                 .reconnecting_until
@@ -478,10 +509,10 @@ impl Lessor {
 
     /// The session expires after `grace` unless it is renewed. The session may be so new that it has no timer
     /// yet.
-    pub(crate) fn on_stream_broken(&self, lease: Lease, grace: Duration) {
+    pub(crate) fn start_grace(&self, lease: Lease, grace: Duration) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
-            let grace = grace.max(running.reconnecting_until.saturating_sub(now));
+            running.graces.entry(lease.id).or_insert(now..now + grace);
             let timer = LeaseKey::Session(lease.id);
             let ttl = Duration::from_millis(lease.ttl_ms);
             running.timers.start_if_absent(timer, ttl, now);
@@ -505,25 +536,9 @@ impl Lessor {
         if let Some(running) = self.running().as_mut()
             && let Some(ttl_ends) = running.timers.ttl_ends(timer)
         {
+            running.graces.remove(&session);
             running.timers.extend_to(timer, ttl_ends);
         }
-    }
-
-    /// Whether a session from an earlier term has yet to resume. If so, it gets at most `grace` to do that.
-    pub(super) fn awaits_resume(&self, lease: LeaseId, grace: Option<Duration>) -> bool {
-        let (timer, now) = (LeaseKey::Session(lease), self.now());
-        let mut running = self.running();
-        let Some(running) = running
-            .as_mut()
-            .filter(|running| running.timers.is_unrenewed(timer))
-        else {
-            return false;
-        };
-        if let Some(grace) = grace {
-            running.timers.shorten(timer, now, grace);
-            self.wake.notify_one();
-        }
-        true
     }
 
     /// Removes and returns the due leases. Lease holders may be stuck at the `unresponsive` replicas.
@@ -582,6 +597,11 @@ impl Lessor {
         if let Some(running) = self.running().as_mut() {
             for lease in leases {
                 running.undecided.remove(lease);
+                // A session that had ended before its timer started causes no further change event.
+                if let LeaseKey::Session(session) = lease {
+                    running.timers.stop(*lease);
+                    running.graces.remove(session);
+                }
             }
         }
     }

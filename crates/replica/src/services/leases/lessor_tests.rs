@@ -104,7 +104,7 @@ async fn no_session_expires_while_others_are_still_resuming() {
         advance(reconnect_period - Duration::from_millis(1)).await;
         assert!(lessor.renew(lease.id, Instant::now()).is_some());
         assert_eq!(lessor.take_due(&[]), []);
-        lessor.on_stream_broken(leases[10], Duration::ZERO);
+        lessor.start_grace(leases[10], Duration::ZERO);
         assert_eq!(
             lessor.take_due(&[]),
             [],
@@ -120,7 +120,7 @@ async fn no_session_expires_while_others_are_still_resuming() {
     assert!(ended.len() as u64 > COUNT - 11);
 
     assert!(lessor.renew(leases[9].id, Instant::now()).is_some());
-    lessor.on_stream_broken(leases[9], Duration::ZERO);
+    lessor.start_grace(leases[9], Duration::ZERO);
     assert_eq!(
         lessor.take_due(&[]),
         [LeaseKey::Session(leases[9].id)],
@@ -207,4 +207,46 @@ async fn idle_times_are_subtracted_in_steps_and_spare_a_lease_renewed_in_between
     tokio::join!(biased; lessor.subtract_idle_times(&idle), renew);
     assert!(sessions.iter().all(|id| ttl_ends(*id) == Some(Duration::ZERO)));
     assert_eq!(ttl_ends(renewed), Some(ttl));
+}
+
+/// How long a session with a TTL of one second lasts, if the leader confirms itself and serves clients at these intervals.
+async fn lifetime_ms(grace_ms: Option<u64>, confirms_ms: u64, serves_ms: u64) -> u64 {
+    let (image, lessor) = (with_sessions(1), Lessor::new(None, OrphanCounters::default()));
+    let lease = image.leases().next().expect("a session");
+    lessor.start_term(Term(1), &image);
+    lessor.renew(lease.id, Instant::now());
+    if let Some(grace_ms) = grace_ms {
+        lessor.start_grace(lease, Duration::from_millis(grace_ms));
+    }
+    for elapsed_ms in (0..60_000).step_by(50) {
+        if elapsed_ms % confirms_ms == 0 {
+            lessor.record_availability();
+        }
+        if elapsed_ms % serves_ms == 0 {
+            lessor.record_clients_served();
+        }
+        if !lessor.take_due(&[]).is_empty() {
+            return elapsed_ms;
+        }
+        advance(Duration::from_millis(50)).await;
+    }
+    panic!("the session never expires");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_ages_only_while_the_leader_serves_but_expires_under_lasting_overload() {
+    for (name, grace_ms, confirms_ms, serves_ms, want_ms) in [
+        ("no fault", None, 250, 250, 1_000),
+        ("a slow majority", None, 5_000, 250, 10_200),
+        ("busy client threads", None, 250, 5_000, 10_200),
+        ("pauses count once", None, 5_000, 5_000, 10_200),
+        ("a grace period", Some(500), 250, 250, 500),
+        ("a pause in a grace period", Some(500), 5_000, 5_000, 5_100),
+    ] {
+        assert_eq!(
+            lifetime_ms(grace_ms, confirms_ms, serves_ms).await,
+            want_ms,
+            "{name}"
+        );
+    }
 }

@@ -9,7 +9,6 @@ pub(crate) mod handover;
 pub(crate) mod kv;
 pub(crate) mod lease_messages;
 pub(crate) mod lessor;
-pub(crate) mod missing;
 pub(crate) mod orphan_timers;
 pub(crate) mod orphans;
 mod outages;

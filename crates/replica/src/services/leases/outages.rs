@@ -1,5 +1,5 @@
 //! The time in which a leader could confirm no renewal, because it was paused or had no majority. That time
-//! does not count against etcd leases. Times are durations since an arbitrary start. No I/O.
+//! does not count against leases or sessions. Times are durations since an arbitrary start. No I/O.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -122,8 +122,8 @@ impl Sessions {
             .ok_or(Rejection::FeatureLevel { needs, has }))
     }
 
-    /// Reports that the session's stream broke. The session expires after the grace period unless it is
-    /// renewed. Does nothing on a follower, or for a strict worker.
+    /// Reports that the session's worker seems to have crashed. The session expires after the grace period unless it
+    /// is renewed. Does nothing on a follower, or for a strict worker.
     pub fn suspect(&self, session: LeaseId) {
         let image = self.applied_state.image();
         if image
@@ -134,7 +134,7 @@ impl Sessions {
             let grace = image
                 .restart_grace_ms(session)
                 .map_or(self.grace, Duration::from_millis);
-            self.lessor.on_stream_broken(lease, grace);
+            self.lessor.start_grace(lease, grace);
         }
     }
 

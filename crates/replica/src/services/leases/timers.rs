@@ -250,7 +250,6 @@ impl LeaseTimers {
         self.due.first().map(|(expires_at, _)| *expires_at)
     }
 
-    #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.timers.len()
     }

@@ -14,14 +14,14 @@ const SESSIONS_MIN: usize = 4;
 /// The breaks within the last [`WINDOW`], at most one for each session.
 #[derive(Debug, Default)]
 pub(super) struct MassBreaks {
-    /// Oldest first, each with the number of streams before it.
+    /// Oldest first, each with the number of sessions before it.
     recent: VecDeque<(Instant, LeaseId, usize)>,
     is_path_blamed: BTreeMap<LeaseId, bool>,
 }
 
 impl MassBreaks {
-    /// Records a break among `streams`. Returns the sessions whose breaks are blamed on the path from now on.
-    pub(super) fn record(&mut self, session: LeaseId, streams: usize) -> Vec<LeaseId> {
+    /// Records a break among `sessions`. Returns the sessions whose breaks are blamed on the path from now on.
+    pub(super) fn record(&mut self, session: LeaseId, sessions: usize) -> Vec<LeaseId> {
         while let Some(&(at, oldest, _)) = self.recent.front()
             && at.elapsed() > WINDOW
         {
@@ -29,14 +29,14 @@ impl MassBreaks {
             self.is_path_blamed.remove(&oldest);
         }
         self.is_path_blamed.entry(session).or_insert_with(|| {
-            self.recent.push_back((Instant::now(), session, streams));
+            self.recent.push_back((Instant::now(), session, sessions));
             false
         });
-        let streams_before = self
+        let sessions_before = self
             .recent
             .front()
-            .map_or(streams, |(.., before)| streams.max(*before));
-        if self.recent.len() < SESSIONS_MIN || 2 * self.recent.len() <= streams_before {
+            .map_or(sessions, |(.., before)| sessions.max(*before));
+        if self.recent.len() < SESSIONS_MIN || 2 * self.recent.len() <= sessions_before {
             return Vec::new();
         }
         let newest_first = self.recent.iter().rev().map(|(_, session, _)| *session);

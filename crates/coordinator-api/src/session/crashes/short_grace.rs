@@ -1,4 +1,4 @@
-//! Promotes the standbys of an owner whose connection has closed, long before its session can end.
+//! Promotes the standbys of an owner that seems to have crashed, long before its session can end.
 //!
 //! A false alarm must cost nothing. So only a worker that responds on a stream from before the break gets items, and the
 //! owner keeps its session and all other items.
@@ -13,31 +13,29 @@ use quorate_replica::Replica;
 use quorate_types::limits::RECLAIMED_PER_COMMAND_MAX;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::probes::{Prober, probe};
+use crate::session::probes::probe;
+use crate::session::registry::StreamRegistry;
 
 /// A live owner resumes within this time, and a load balancer that stops has closed its other connections.
 const SHORT_GRACE: Duration = Duration::from_millis(50);
 /// After this time the ordinary grace decides.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `prober` finds the current stream of a session. The return value only serves to exit early with `?`.
+/// The caller drops this when the owner returns. The return value only serves to exit early with `?`.
 pub(super) async fn promote_standbys(
     replica: &Replica,
+    registry: &StreamRegistry,
     owner: LeaseId,
-    prober: impl Fn(LeaseId) -> Option<Prober>,
 ) -> Option<()> {
     let pool = || replica.read_stale().ok()?.image.pool_of_session(owner);
     let peers = pool()?.standby_peers(owner).into_iter();
     let streams: BTreeMap<_, _> = peers
-        .filter_map(|peer| Some((peer.id, prober(peer.id)?)))
+        .filter_map(|peer| Some((peer.id, registry.prober(peer.id)?)))
         .collect();
     if streams.is_empty() {
         return None;
     }
     sleep(SHORT_GRACE).await;
-    if prober(owner).is_some() {
-        return None;
-    }
     let probes = FuturesUnordered::new();
     for (id, stream) in &streams {
         probes.push(probe(*id, stream));
@@ -58,15 +56,17 @@ pub(super) async fn promote_standbys(
             .promotions(owner, &responded)
             .chunks(RECLAIMED_PER_COMMAND_MAX)
         {
-            if prober(owner).is_some() {
+            if registry.has_stream(owner) {
                 return None;
             }
-            tracing::info!(
-                pool = pool.name(),
-                session = owner.0,
-                items = moves.len(),
-                "promoting the standbys of a disconnected worker"
-            );
+            if registry.log.admits_worker_line() {
+                tracing::info!(
+                    pool = pool.name(),
+                    session = owner.0,
+                    items = moves.len(),
+                    "promoting the standbys of a disconnected worker"
+                );
+            }
             let change = PoolChange::Work(WorkCommand::Promote {
                 moves: moves.to_vec(),
             });
