@@ -1,12 +1,13 @@
 //! The Rust client reaches the leader through another replica, and only when it must. All times are simulated.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate::{Coordinator, MemoryLatency};
-use quorate_client::{Client, RoleState, Session, SessionState, v1};
+use quorate_client::{Client, PoolWorker, RoleState, Session, SessionState, Worker, v1};
 use quorate_host::{Network, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::proxy::memory_network::{Action, MemoryNetwork, Packet};
@@ -100,6 +101,18 @@ impl Setup {
             ..Default::default()
         };
         self.client.session(worker, 10 * SECOND).open().await.unwrap()
+    }
+
+    /// The channel gets a message whenever the worker starts the pool's item.
+    async fn join_pool(&self, name: &str, is_strict: bool) -> (PoolWorker, UnboundedReceiver<()>) {
+        let (started, starts) = unbounded_channel();
+        let builder = Worker::pool(&self.client, "pool", name);
+        let builder = if is_strict { builder.strict() } else { builder };
+        let worker = builder.start(move |_| {
+            let _ = started.send(());
+            std::future::pending()
+        });
+        (worker.await.unwrap(), starts)
     }
 
     async fn request_tunnel(&self, host: u64, node: u64) -> (String, Stream) {
@@ -235,14 +248,12 @@ async fn a_busy_leader_a_slow_link_or_a_full_connection_changes_no_path() {
         for _ in 0..3 {
             assert!(write(&setup.client).await >= 2 * delay);
         }
+        setup.network.set_fault(|_| Action::Pass);
+        sleep(10 * SECOND).await;
         assert!(
             !states.has_changed().unwrap(),
             "case {case}: the session lost its stream"
         );
-        // A new connection now overtakes the delayed packets, and may replace the old one.
-        setup.network.set_fault(|_| Action::Pass);
-        sleep(10 * SECOND).await;
-        assert_eq!(*states.borrow_and_update(), SessionState::Ready);
         assert!(setup.relays().await.is_empty());
     }
 }
@@ -261,6 +272,58 @@ async fn the_end_of_an_outage_of_all_paths_changes_no_path() {
         sleep(3 * SECOND).await;
         assert!(setup.relays().await.is_empty(), "{outage_ms} ms");
         sleep(2 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forgotten_connections_are_replaced_in_time_for_a_role() {
+    let setup = Setup::new(3, SECOND).await;
+    let open = setup.network.last_connection();
+    setup.set_client_fault(move |packet| stall_if(packet.connection <= open));
+    // `quorate run` stops its program 1.9 s after a heartbeat that gets no response.
+    let took = write(&setup.client).await;
+    assert!(took < 7 * SECOND / 5, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_worker_keeps_its_item_if_a_proxy_loses_only_its_stream() {
+    const KEEPALIVE: [u8; 7] = [0, 0, 0, 0, 2, 0x12, 0];
+    const FRAME_BYTES: usize = 9 + KEEPALIVE.len();
+    let setup = Setup::new(3, SECOND).await;
+    let (_worker, mut starts) = setup.join_pool("worker", true).await;
+    starts.recv().await.unwrap();
+    let (open, lost) = (setup.network.last_connection(), Arc::new(OnceLock::new()));
+    let first_frame = Arc::clone(&lost);
+    setup.network.set_fault(move |packet| {
+        // The header of an HTTP/2 frame names its stream.
+        let is_lost =
+            |frame: &[u8]| frame.ends_with(&KEEPALIVE) && first_frame.get_or_init(|| frame.to_vec()) == frame;
+        if let Some(at) = packet.bytes.windows(FRAME_BYTES).position(is_lost) {
+            packet.bytes.drain(at..at + FRAME_BYTES);
+        }
+        Action::Pass
+    });
+    sleep(30 * SECOND).await;
+    assert!(lost.get().is_some());
+    assert!(starts.is_empty(), "the item was restarted");
+    assert_eq!(setup.network.last_connection(), open);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_item_of_a_dropped_worker_moves_after_a_second_unless_it_is_strict() {
+    for (is_strict, seconds) in [(false, 1..2), (true, 8..12)] {
+        let setup = Setup::new(1, 30 * SECOND).await;
+        let (dropped, mut starts) = setup.join_pool("dropped", is_strict).await;
+        starts.recv().await.unwrap();
+        let (_successor, mut starts) = setup.join_pool("successor", is_strict).await;
+        drop(dropped);
+        let began = Instant::now();
+        starts.recv().await.unwrap();
+        assert!(
+            seconds.contains(&began.elapsed().as_secs()),
+            "{:?}",
+            began.elapsed()
+        );
     }
 }
 

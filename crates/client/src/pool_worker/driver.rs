@@ -11,9 +11,10 @@ use tonic::metadata::MetadataMap;
 
 use super::connection::{Connection, Event};
 use super::monitor::PoolWorkerMonitor;
+use super::opener::Opener;
 use super::runs::Runs;
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{Error, Outcome};
 
 /// Slows down two processes with one name, which keep fencing each other.
 const REJOIN_DELAY: Duration = Duration::from_secs(1);
@@ -65,14 +66,15 @@ impl Driver {
     }
 
     async fn run_session(&mut self) -> Result<(), Error> {
-        let (core, (sender, mut events)) = (Arc::clone(&self.core), mpsc::unbounded_channel());
-        let connection = Connection::new(
-            self.open.clone(),
-            self.metadata.clone(),
-            sender,
-            self.monitor.clone(),
-        );
-        // The connection also runs while the worker waits for its handlers to end.
+        let (sender, mut events) = mpsc::unbounded_channel();
+        let opener = Opener {
+            open: self.open.clone(),
+            metadata: self.metadata.clone(),
+            joined: self.joined.clone(),
+        };
+        let connection = Connection::new(&self.open, sender, self.monitor.clone());
+        // The connection also runs while the worker waits for its handlers, and ends the session of a dropped worker.
+        let mut connection = tokio::spawn(connection.run(Arc::clone(&self.core.topology), opener));
         let serve = async {
             loop {
                 tokio::select! {
@@ -85,8 +87,13 @@ impl Driver {
         };
         tokio::select! {
             biased;
-            failed = serve => failed,
-            ended = connection.run(&core.topology) => ended,
+            failed = serve => {
+                // An item is stuck, so the session must not be closed.
+                connection.abort();
+                let _ = connection.await;
+                failed
+            }
+            ended = &mut connection => ended.unwrap_or_else(|_| Err(Error::closed(Outcome::Unknown))),
         }
     }
 
@@ -100,7 +107,7 @@ impl Driver {
                     .for_each(|report| self.send(RequestKind::Report(report)));
                 self.pursue_goal().await?;
             }
-            Event::Renewed(sent_at) if self.open.strict => self
+            Event::Renewed(sent_at) => self
                 .runs
                 .set_deadline(sent_at + Duration::from_millis(self.open.ttl_ms) * 2 / 3),
             Event::Order(order) if self.cancelled.is_none() => {
@@ -109,13 +116,7 @@ impl Driver {
                 }
             }
             Event::Drained if *self.goal.borrow() == Goal::Drain => self.close().await?,
-            Event::Failed(why) => {
-                tracing::debug!(why, "a pool worker's stream failed");
-                if self.joined.borrow().is_err() {
-                    let _ = self.joined.send_replace(Err(why));
-                }
-            }
-            Event::Renewed(_) | Event::Order(_) | Event::Drained => {}
+            Event::Order(_) | Event::Drained => {}
         }
         Ok(())
     }

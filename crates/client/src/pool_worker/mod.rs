@@ -9,6 +9,7 @@ mod driver;
 mod handler_test;
 mod item;
 mod monitor;
+mod opener;
 mod runs;
 #[cfg(test)]
 mod runs_tests;
@@ -28,12 +29,12 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::session::millis;
 use crate::worker::{HandlerError, TTL_DEFAULT, Worker};
-use connection::{PREPARES_HEADER, REPORTS_TAKEOVER_HEADER};
 pub use copy::ItemCopy;
 use driver::{Driver, Goal};
 pub use handler_test::HandlerTest;
 pub use item::{Item, ItemGuard};
 pub use monitor::{PoolWorkerMonitor, PoolWorkerState};
+use opener::{PREPARES_HEADER, REPORTS_TAKEOVER_HEADER};
 use runs::{Handler, Runs};
 use tasks::Tasks;
 
@@ -265,7 +266,8 @@ impl PoolWorkerBuilder {
 }
 
 /// A running worker of a pool. It follows the leader, and joins again if it loses its session. Dropping it cancels
-/// its handlers, and looks like a crash to the cluster.
+/// its handlers without waiting for them. Its items then move after about a second; if it is strict or has no stream to
+/// the leader, after up to the TTL.
 #[derive(Debug)]
 #[must_use = "dropping the worker stops it"]
 pub struct PoolWorker {

@@ -5,20 +5,17 @@ use std::time::Duration;
 use quorate_api::v1;
 use quorate_api::v1::{attach_request, attach_response, session_closed};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::call::{AttemptResult, Failure, Router};
+use crate::deadline::lenient_timeout;
 use crate::error::Error;
 use crate::status_text::describe_status;
+use crate::timers::OPEN_TIMEOUT;
 use crate::topology::{Leader, Route, Topology};
 
-/// If the leader does not respond within this time, the attempt is retried, perhaps at another replica. It is
-/// longer than the leader's timeout for opening a session: if the client gave up first, the leader would take
-/// the disconnect for the worker's death and end the session. A dead connection or a leader change is
-/// detected much sooner.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The capacity of a stream's request queue. Requests are rare, so a full queue means a stuck stream.
 pub(super) const REQUEST_QUEUE_MAX: usize = 8;
 
@@ -85,7 +82,7 @@ pub(super) async fn attach(
     let mut client = v1::sessions_client::SessionsClient::new(route.transport.clone());
     let opening = async {
         let sent = Instant::now();
-        let result = timeout(RESPONSE_TIMEOUT, async {
+        let result = lenient_timeout(OPEN_TIMEOUT, async {
             let request = topology.request_of_process(ReceiverStream::new(outgoing));
             let mut responses = client.attach(request).await?.into_inner();
             let first = responses.message().await?;
@@ -97,14 +94,14 @@ pub(super) async fn attach(
             .map(|result| result.map(|(responses, first)| (sent, responses, first)))
     };
     let (sent, responses, first) = match router.run_attempt(&route, Box::pin(opening)).await {
-        AttemptResult::Completed(Ok(Ok(opened))) => opened,
-        AttemptResult::Completed(Ok(Err(status))) => {
+        AttemptResult::Completed(Some(Ok(opened))) => opened,
+        AttemptResult::Completed(Some(Err(status))) => {
             return handle_failure(topology, router, &route, &status, is_resuming).await;
         }
-        AttemptResult::Completed(Err(_)) => {
+        AttemptResult::Completed(None) => {
             router.on_failure(&route);
             return AttachResult::Retry(format!(
-                "{} did not respond within {RESPONSE_TIMEOUT:?}",
+                "{} did not respond within {OPEN_TIMEOUT:?}",
                 route.address
             ));
         }

@@ -1,25 +1,25 @@
 //! The task that keeps one session alive.
 //!
-//! It sends a keepalive every third of the TTL. A stream counts as lost when it breaks, or has no response
-//! for two thirds of the TTL. The task then resumes the session at the current leader, until the cluster
-//! reports that the session has ended.
+//! It sends a keepalive every third of the TTL. When the stream breaks, or is silent on a working connection, the task
+//! resumes the session at the current leader, until the cluster reports that the session has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
 use quorate_api::v1::{attach_request, attach_response};
-use quorate_host::entropy;
-use quorate_types::{NodeId, Term};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::attach::{AttachResult, CloseReason, SessionStream, attach, close_reason, request};
-use super::state::{SessionState, SessionTracker, failover_delay, resume_delay};
+use super::attach::{CloseReason, SessionStream, close_reason, request};
+use super::dropped::{STRICT_CAPACITY, close_after_grace};
+use super::resume::{SessionEnd, leader_term, resume};
+use super::silence::SilenceTimer;
+use super::state::{SessionState, SessionTracker};
 use crate::assignments::SharedAssignments;
 use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
-use crate::topology::{KeepaliveTimer, Leader};
+use crate::topology::Leader;
 
 /// A request to close the session. The task responds when the cluster has closed it.
 pub(super) type CloseRequest = oneshot::Sender<()>;
@@ -33,6 +33,7 @@ pub(super) struct KeepaliveTask {
     /// After a leader change, the session resumes at a random time within this window; zero if unset.
     pub(super) resume_window: Duration,
     pub(super) tracker: SessionTracker,
+    pub(super) timer: SilenceTimer,
     pub(super) states: watch::Sender<SessionState>,
     pub(super) confirmed_until: watch::Sender<Instant>,
     pub(super) close_requests: mpsc::Receiver<CloseRequest>,
@@ -41,84 +42,104 @@ pub(super) struct KeepaliveTask {
     pub(super) assignments: Option<Arc<SharedAssignments>>,
 }
 
-/// Counts the attempts to resume at the current leader, so that the backoff restarts with each new leader.
-#[derive(Default)]
-struct AttemptCounter {
-    leader_version: u64,
-    attempts: u32,
-}
-
-impl AttemptCounter {
-    /// Counts an attempt, and returns the number of earlier attempts under this leader version.
-    fn next(&mut self, leader_version: u64) -> u32 {
-        if leader_version != self.leader_version {
-            *self = Self {
-                leader_version,
-                attempts: 0,
-            };
-        }
-        let failures = self.attempts;
-        self.attempts = self.attempts.saturating_add(1);
-        failures
-    }
-}
-
-fn leader_term(core: &Core) -> Option<(Term, NodeId)> {
-    let leaders = core.topology.watch_leader();
-    let leader = leaders.borrow();
-    leader.as_ref().map(|leader| (leader.term, leader.node))
-}
-
 enum StreamEnd {
+    /// The stream is still open, but needs a replacement.
+    Silent,
     Lost(String),
     LeaderChanged(Option<Leader>),
-    Fenced, // The cluster has ended the session.
-    /// The cluster closed the session on request.
-    Closed,
-    /// The session's handle was dropped, or the client was closed.
-    Abandoned,
+    Session(SessionEnd),
 }
 
 impl KeepaliveTask {
     /// Runs until the session ends, its handle is dropped or the client is closed.
-    pub(super) async fn run(mut self, attached: Box<SessionStream>) {
+    pub(super) async fn run(mut self, mut stream: Box<SessionStream>) {
         let mut router = Router::new(&self.core.topology, Target::Leader).with_longer_pause();
-        let mut next = Some(attached);
-        while let Some(mut attached) = next {
-            router.reset_backoff();
-            let route = attached.route.clone();
-            let leader_term = leader_term(&self.core);
-            let serving = Box::pin(self.serve_stream(&mut attached));
-            let end = match router.run_attempt(&route, serving).await {
-                AttemptResult::Completed(end) => end,
-                AttemptResult::Superseded => StreamEnd::Lost("the leader changed".to_owned()),
-                AttemptResult::Closed => StreamEnd::Abandoned,
-            };
-            match end {
-                StreamEnd::Lost(why) => {
-                    tracing::debug!(session = self.id, why, "lost the session stream");
-                    router.on_failure(&route);
-                }
-                StreamEnd::LeaderChanged(hint) => router.on_redirect(&route, hint, &self.core.topology),
-                StreamEnd::Fenced => return self.mark_fenced(),
-                StreamEnd::Closed | StreamEnd::Abandoned => return self.mark_closed(),
+        let end = loop {
+            // The old stream stays until there is a new one: a leader before release 0.8.0 takes its end for a crash.
+            match Box::pin(self.serve_and_replace(&mut router, &mut stream)).await {
+                Ok(next) => stream = next,
+                Err(end) => break end,
             }
-            self.tracker.on_stream_lost(Instant::now());
+            self.tracker
+                .on_opened(stream.open_sent_at, Duration::from_millis(stream.opened.ttl_ms));
             self.publish();
-            // Keep the old stream until there is a new one. If the old leader is only slow, it would take a
-            // closed stream for the worker's death and end the session.
-            next = Box::pin(self.resume(&mut router, leader_term)).await;
-            drop(attached);
+        };
+        match end {
+            SessionEnd::Fenced => self.mark_fenced(),
+            SessionEnd::Closed | SessionEnd::Dropped => self.mark_closed(),
+        }
+        if matches!(end, SessionEnd::Dropped) && self.worker.capacity.get(STRICT_CAPACITY) != Some(&1) {
+            let close = request(attach_request::Kind::Close(v1::CloseSession {}));
+            let send_close = || drop(stream.requests.try_send(close));
+            close_after_grace(&self.core.topology, &mut stream.responses, send_close).await;
         }
     }
 
-    async fn serve_stream(&mut self, stream: &mut SessionStream) -> StreamEnd {
-        let (mut close_sent, mut timer) = (false, KeepaliveTimer::default());
+    /// Serves a new stream until the next one is open.
+    async fn serve_and_replace(
+        &mut self,
+        router: &mut Router,
+        stream: &mut SessionStream,
+    ) -> Result<Box<SessionStream>, SessionEnd> {
+        let (topology, route) = (Arc::clone(&self.core.topology), stream.route.clone());
+        let leader = leader_term(&topology);
+        router.reset_backoff();
+        self.timer.on_opened();
         self.resume_window = Duration::from_millis(stream.opened.resume_within_ms);
-        let assignments = self.assignments.clone();
-        if let Some(assignments) = &assignments {
+        if let Some(assignments) = &self.assignments {
             assignments.on_attached();
         }
+        let end = match router.run_attempt(&route, self.serve_stream(stream)).await {
+            AttemptResult::Completed(end) => end,
+            AttemptResult::Superseded => StreamEnd::Lost("the leader changed".to_owned()),
+            AttemptResult::Closed => StreamEnd::Session(SessionEnd::Closed),
+        };
+        match end {
+            StreamEnd::Silent => tracing::debug!(session = self.id, "replacing a silent session stream"),
+            StreamEnd::Lost(why) => {
+                tracing::debug!(session = self.id, why, "lost the session stream");
+                router.on_failure(&route);
+            }
+            StreamEnd::LeaderChanged(hint) => router.on_redirect(&route, hint, &topology),
+            StreamEnd::Session(end) => return Err(end),
+        }
+        let resuming = Box::pin(resume(
+            &topology,
+            router,
+            self.resume_request(),
+            leader,
+            self.resume_window,
+        ));
+        tokio::select! {
+            biased;
+            end = self.serve_while_resuming(stream) => Err(end),
+            resumed = resuming => resumed,
+        }
+    }
+
+    async fn serve_while_resuming(&mut self, old: &mut SessionStream) -> SessionEnd {
+        if self.timer.is_replacing()
+            && let StreamEnd::Session(end) = self.serve_stream(old).await
+        {
+            return end;
+        }
+        self.tracker.on_stream_lost(Instant::now());
+        self.publish();
+        if self.pending_close.is_none() {
+            self.pending_close = self.close_requests.recv().await;
+        }
+        let Some(pending_close) = &mut self.pending_close else {
+            return SessionEnd::Dropped;
+        };
+        // The next stream sends the request, unless the caller stops waiting first.
+        pending_close.closed().await;
+        SessionEnd::Closed
+    }
+
+    async fn serve_stream(&mut self, stream: &mut SessionStream) -> StreamEnd {
+        let mut close_sent = false;
+        // A replacement continues from the revision in its `open`, so the old stream must not apply later ones.
+        let assignments = self.assignments.clone().filter(|_| !self.timer.is_replacing());
         loop {
             if self.pending_close.is_some() && !close_sent {
                 close_sent = true;
@@ -130,17 +151,17 @@ impl KeepaliveTask {
             let deadline = self.tracker.response_deadline();
             tokio::select! {
                 biased;
-                response = stream.responses.message() => match response {
+                response = stream.responses.message() => match response.inspect(|_| self.timer.on_message()) {
                     Ok(Some(v1::AttachResponse { kind: Some(kind) })) => match kind {
                         attach_response::Kind::KeptAlive(kept) => {
-                            timer.on_response();
-                            self.tracker.on_keepalive_ack(Duration::from_millis(kept.ttl_ms));
+                            self.timer.on_kept_alive();
+                            self.tracker.on_keepalive_ack(Instant::now(), Duration::from_millis(kept.ttl_ms));
                             self.resume_window = Duration::from_millis(kept.resume_within_ms);
                             self.publish();
                         }
                         attach_response::Kind::Closed(closed) => return match close_reason(&closed) {
-                            CloseReason::Closed => StreamEnd::Closed,
-                            CloseReason::Fenced => StreamEnd::Fenced,
+                            CloseReason::Closed => StreamEnd::Session(SessionEnd::Closed),
+                            CloseReason::Fenced => StreamEnd::Session(SessionEnd::Fenced),
                             CloseReason::LeaderChanged(hint) => StreamEnd::LeaderChanged(hint),
                         },
                         attach_response::Kind::Assignments(update) => if let Some(assignments) = &assignments {
@@ -160,7 +181,7 @@ impl KeepaliveTask {
                 },
                 close = self.close_requests.recv(), if self.pending_close.is_none() => match close {
                     Some(close) => self.pending_close = Some(close),
-                    None => return StreamEnd::Abandoned,
+                    None => return StreamEnd::Session(SessionEnd::Dropped),
                 },
                 () = sleep_until(self.tracker.next_keepalive_at()) => {
                     let keep_alive = request(attach_request::Kind::KeepAlive(v1::KeepAlive {}));
@@ -168,73 +189,22 @@ impl KeepaliveTask {
                         return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                     }
                     self.tracker.on_keepalive_sent(Instant::now());
-                    timer.on_sent();
+                    self.timer.on_keepalive_sent();
                 }
-                () = timer.overdue() => self.core.topology.report_overdue(),
+                () = self.timer.needs_replacement(&self.core.topology) => return StreamEnd::Silent,
                 report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
                     return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                 },
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    return StreamEnd::Lost("keepalives got no response".to_owned());
-                }
-            }
-        }
-    }
-
-    /// Resumes the session, or returns `None` if it ended. `leader_term` is the leader of the lost stream.
-    async fn resume(
-        &mut self,
-        router: &mut Router,
-        leader_term: Option<(Term, NodeId)>,
-    ) -> Option<Box<SessionStream>> {
-        let mut attempts = AttemptCounter::default();
-        loop {
-            let Some(attempt) = self.attempt(router, &mut attempts, leader_term).await else {
-                self.mark_closed();
-                return None;
-            };
-            match attempt {
-                AttachResult::Opened(attached) if self.is_same_session(&attached.opened) => {
-                    self.tracker.on_opened(
-                        attached.open_sent_at,
-                        Duration::from_millis(attached.opened.ttl_ms),
-                    );
+                    self.tracker.on_unconfirmed(Instant::now());
                     self.publish();
-                    return Some(attached);
-                }
-                AttachResult::Opened(other) => {
-                    // The cluster opened a new session instead of resuming this one, so close the new one.
-                    let close = request(attach_request::Kind::Close(v1::CloseSession {}));
-                    let _ = other.requests.try_send(close);
-                    self.mark_fenced();
-                    return None;
-                }
-                AttachResult::Fenced => {
-                    self.mark_fenced();
-                    return None;
-                }
-                AttachResult::ClientClosed => {
-                    self.mark_closed();
-                    return None;
-                }
-                AttachResult::Rejected(error) => {
-                    tracing::warn!(session = self.id, %error, "cannot resume the session; retrying");
-                }
-                AttachResult::Retry(why) => {
-                    tracing::debug!(session = self.id, why, "an attempt to resume the session failed")
                 }
             }
         }
     }
 
-    /// Makes one attempt to resume, after a jittered delay. Returns `None` if the session handle is gone.
-    async fn attempt(
-        &mut self,
-        router: &mut Router,
-        attempts: &mut AttemptCounter,
-        leader_term: Option<(Term, NodeId)>,
-    ) -> Option<AttachResult> {
-        let open = v1::OpenSession {
+    fn resume_request(&self) -> v1::OpenSession {
+        v1::OpenSession {
             worker: Some(self.worker.clone()),
             ttl_ms: millis(self.ttl),
             session_id: self.id,
@@ -243,38 +213,7 @@ impl KeepaliveTask {
                 .assignments
                 .as_ref()
                 .map(|assignments| assignments.subscribe_request()),
-        };
-        let (core, ttl, within) = (Arc::clone(&self.core), self.ttl, self.resume_window);
-        let attempt = async {
-            let Some(route) = router.next_route().await else {
-                return AttachResult::ClientClosed;
-            };
-            let fraction = entropy::random_fraction();
-            let delay = match attempts.next(route.leader_version) {
-                // Spread out the reconnects only after a leader change. Otherwise reconnect quickly: the
-                // leader has seen the stream break, and ends the session after a short grace period.
-                0 if !within.is_zero() && self::leader_term(&core) != leader_term => {
-                    failover_delay(within, fraction)
-                }
-                failures => resume_delay(failures, ttl, fraction),
-            };
-            attach(&core.topology, router, route, delay, open).await
-        };
-        let mut attempt = Box::pin(attempt);
-        loop {
-            tokio::select! {
-                biased;
-                attempt = &mut attempt => return Some(attempt),
-                () = close_cancelled(&mut self.pending_close) => return None,
-                close = self.close_requests.recv(), if self.pending_close.is_none() => {
-                    self.pending_close = Some(close?);
-                }
-            }
         }
-    }
-
-    fn is_same_session(&self, opened: &v1::SessionOpened) -> bool {
-        opened.resumed && opened.session_id == self.id && opened.epoch == self.epoch
     }
 
     fn mark_fenced(&mut self) {
@@ -305,14 +244,6 @@ impl KeepaliveTask {
 async fn next_request(assignments: Option<&SharedAssignments>) -> attach_request::Kind {
     match assignments {
         Some(assignments) => assignments.next_request().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Returns when the caller of `close` stops waiting. Never returns if there is no such caller.
-async fn close_cancelled(pending_close: &mut Option<CloseRequest>) {
-    match pending_close {
-        Some(pending_close) => pending_close.closed().await,
         None => std::future::pending().await,
     }
 }

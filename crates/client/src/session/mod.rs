@@ -5,7 +5,10 @@
 //! once. The same stream carries the worker's assignments; see [`crate::Worker`].
 
 mod attach;
+mod dropped;
 mod keepalive;
+mod resume;
+mod silence;
 mod state;
 
 use std::sync::Arc;
@@ -28,8 +31,10 @@ use attach::{AttachResult, SessionStream, attach};
 use keepalive::{CloseRequest, KeepaliveTask};
 use state::SessionTracker;
 
-pub(crate) use attach::{CloseReason, RESPONSE_TIMEOUT, close_reason};
+pub(crate) use attach::{CloseReason, close_reason};
+pub(crate) use dropped::{STRICT_CAPACITY, close_after_grace};
 pub(crate) use keepalive::millis;
+pub(crate) use silence::SilenceTimer;
 pub use state::SessionState;
 pub(crate) use state::{failover_delay, resume_delay};
 
@@ -45,8 +50,9 @@ pub struct OpenSession {
 
 /// An open worker session. The client keeps it alive and resumes it after a leader change.
 ///
-/// Dropping it without [`Session::close`] looks like a worker crash to the cluster: the session ends after a
-/// short grace period.
+/// If it is dropped without [`Session::close`], the client closes it a second later. If the client is gone too, the
+/// cluster sees a crash, and ends the session after a short grace period. A strict worker's session, or one without a
+/// stream to the leader, lasts for up to its TTL.
 ///
 /// # What a worker may do in each state
 ///
@@ -63,7 +69,7 @@ pub struct OpenSession {
 /// Only the cluster fences a session, by rejecting a resume or by reporting that a newer session replaced it.
 /// If the TTL runs out while no leader is reachable, the session stays in `Jeopardy`, because a new leader
 /// grants every session a full TTL. [`Session::confirmed_until`] returns the time before which the session
-/// cannot expire from missed keepalives; it does not cover the grace period after a broken stream.
+/// cannot expire from missed keepalives; it does not cover the grace period after a closed connection.
 #[derive(Debug)]
 pub struct Session {
     handle: Handle,
@@ -188,6 +194,7 @@ impl OpenSession {
             ttl: self.ttl,
             resume_window: Duration::ZERO,
             tracker,
+            timer: SilenceTimer::new(self.ttl),
             states: self.states,
             confirmed_until: confirmed,
             close_requests,

@@ -9,6 +9,8 @@ use std::time::Duration;
 use quorate_types::limits::{SESSION_RESUME_DELAY_MS_MAX, SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN};
 use tokio::time::Instant;
 
+use crate::timers::{REOPEN_MAX, jittered, keepalive};
+
 /// The state of a session. See [`crate::Session`] for what a worker may do in each state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionState {
@@ -16,9 +18,10 @@ pub enum SessionState {
     Connecting,
     /// The cluster confirms the session.
     Ready,
-    /// The client has lost its stream to the leader and is trying to resume the session.
+    /// The client has lost its stream to the leader and is trying to resume the session, or a keepalive has had no
+    /// response for two thirds of the TTL.
     Jeopardy {
-        /// When the last stream was lost.
+        /// When the session entered this state.
         since: Instant,
     },
     /// The session has ended, and its work has been or will be reassigned.
@@ -68,7 +71,8 @@ impl SessionTracker {
         self.ttl = clamp_ttl(ttl);
         self.in_flight.clear();
         self.last_sent_at = sent;
-        self.confirmed_at = sent;
+        // The old stream may have renewed the session since.
+        self.confirmed_at = self.confirmed_at.max(sent);
     }
 
     pub(super) fn on_keepalive_sent(&mut self, now: Instant) {
@@ -77,15 +81,22 @@ impl SessionTracker {
     }
 
     /// Records the response to the oldest keepalive in flight; responses arrive in order.
-    pub(super) fn on_keepalive_ack(&mut self, ttl: Duration) {
+    pub(super) fn on_keepalive_ack(&mut self, now: Instant, ttl: Duration) {
         if let Some(sent) = self.in_flight.pop_front() {
             self.confirmed_at = sent;
             self.ttl = clamp_ttl(ttl);
+            if !self.is_over() && now < self.confirmed_until() {
+                self.state = SessionState::Ready;
+            }
         }
     }
 
     pub(super) fn on_stream_lost(&mut self, now: Instant) {
         self.in_flight.clear();
+        self.on_unconfirmed(now);
+    }
+
+    pub(super) fn on_unconfirmed(&mut self, now: Instant) {
         if self.state == SessionState::Ready {
             self.state = SessionState::Jeopardy { since: now };
         }
@@ -111,9 +122,13 @@ impl SessionTracker {
         due - Duration::from_nanos(u64::try_from(past_tick).unwrap_or_default())
     }
 
-    /// When the stream counts as lost for lack of a response; `None` while no keepalive is in flight.
+    /// When a ready session is in jeopardy for lack of a response; `None` while no keepalive is in flight.
     pub(super) fn response_deadline(&self) -> Option<Instant> {
-        self.in_flight.front().map(|sent| *sent + self.ttl * 2 / 3)
+        let oldest = self
+            .in_flight
+            .front()
+            .filter(|_| self.state == SessionState::Ready);
+        oldest.map(|sent| *sent + self.ttl * 2 / 3)
     }
 
     pub(super) fn confirmed_until(&self) -> Instant {
@@ -149,8 +164,11 @@ pub(crate) fn failover_delay(within: Duration, fraction: f64) -> Duration {
 /// short TTL, and grows with each failure. `fraction` in `[0, 1)` is the jitter.
 pub(crate) fn resume_delay(failures: u32, ttl: Duration, fraction: f64) -> Duration {
     let first = Duration::from_millis(100).min(ttl / 30);
+    if failures == 0 {
+        return first.mul_f64(fraction);
+    }
     let grown = first.saturating_mul(1 << failures.min(10));
-    grown.min(Duration::from_secs(1)).min(ttl / 6).mul_f64(fraction)
+    jittered(grown.min(REOPEN_MAX).min(keepalive(ttl)), fraction)
 }
 
 #[cfg(test)]
@@ -242,7 +260,7 @@ mod tests {
                 match step {
                     Opened => tracker.on_opened(second(*at), TTL),
                     Sent => tracker.on_keepalive_sent(second(*at)),
-                    KeptAlive => tracker.on_keepalive_ack(TTL),
+                    KeptAlive => tracker.on_keepalive_ack(second(*at), TTL),
                     Lost => tracker.on_stream_lost(second(*at)),
                     Fenced => tracker.on_fenced(),
                     Closed => tracker.on_closed(),
@@ -268,7 +286,7 @@ mod tests {
             (tracker.next_keepalive_at(), tracker.response_deadline()),
             (start + TTL, Some(start + TTL))
         );
-        tracker.on_keepalive_ack(TTL);
+        tracker.on_keepalive_ack(start + TTL, TTL);
         assert_eq!(tracker.response_deadline(), Some(start + TTL * 4 / 3));
     }
 
@@ -288,7 +306,7 @@ mod tests {
                 (due, start + want)
             );
             tracker.on_keepalive_sent(start);
-            tracker.on_keepalive_ack(granted);
+            tracker.on_keepalive_ack(start, granted);
             assert_eq!(tracker.confirmed_until(), start + want);
         }
     }
@@ -309,12 +327,12 @@ mod tests {
         assert_eq!(
             [
                 millis(3, 1_000, 1.0),
-                millis(3, 60_000, 1.0),
+                millis(2, 60_000, 1.0),
                 millis(u32::MAX, 60_000, 1.0)
             ],
-            [166, 800, 1000]
+            [166, 400, 500]
         );
-        assert_eq!(millis(9, 60_000, 0.0), 0);
+        assert_eq!(millis(9, 60_000, 0.0), 250);
         let failover =
             |within_ms, fraction| failover_delay(Duration::from_millis(within_ms), fraction).as_millis();
         assert_eq!(

@@ -1,31 +1,23 @@
 //! The delay before reconnecting to an address.
 //!
-//! While no replica responds, the delay is at most [`DELAY_MAX`]. Otherwise it may grow to a few
+//! While no replica responds, the delay is at most [`REDIAL`]. Otherwise it may grow to a few
 //! seconds, so that reconnecting clients do not slow down the next leader. A connection that breaks at once
 //! counts as refused. If a replica accepts a connection but stays silent, its next timeout is doubled,
 //! because a reconnect storm is the likely cause.
 
 use std::time::Duration;
 
-/// The first delay while no replica responds.
-const INITIAL_DELAY: Duration = Duration::from_millis(2);
-/// The first delay while another replica responds. A failover is usually over by then, and a live leader that
-/// only lost this connection is unreachable for no longer than this.
-const CONNECTED_INITIAL_DELAY: Duration = Duration::from_millis(30);
-/// The longest delay while no replica responds.
-pub(super) const DELAY_MAX: Duration = Duration::from_secs(1);
-/// The longest delay while another replica responds. A newly reported leader is dialled at once.
-const CONNECTED_DELAY_MAX: Duration = Duration::from_secs(4);
-/// A connection that lasted this long resets the backoff.
-const STABLE_AFTER: Duration = Duration::from_secs(1);
+use crate::timers::{REDIAL, REDIAL_MAX, REDIAL_MIN, jittered};
 
+const URGENT_DELAY_MAX: Duration = Duration::from_millis(2);
 /// A replica responds at once, so a new connection that is silent for this long is late, and another is dialled.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    failures: u32,
+    /// The last delay, without its jitter.
+    delay: Duration,
     /// Consecutive connections that got no response.
     timeouts: u32,
 }
@@ -50,22 +42,24 @@ impl Backoff {
         if !lifetime.is_zero() {
             self.timeouts = 0;
         }
-        if lifetime >= STABLE_AFTER {
-            self.failures = 0;
+        if lifetime >= REDIAL {
+            self.delay = Duration::ZERO;
+            if is_disconnected {
+                // Behind a load balancer, a failover waits for this dial.
+                return Self::urgent_delay(fraction);
+            }
         }
-        let (first, longest) = if is_disconnected {
-            (INITIAL_DELAY, DELAY_MAX)
+        self.delay = if is_disconnected || self.delay.is_zero() {
+            (2 * self.delay).clamp(REDIAL_MIN, REDIAL)
         } else {
-            (CONNECTED_INITIAL_DELAY, CONNECTED_DELAY_MAX)
+            (2 * self.delay).clamp(REDIAL, REDIAL_MAX)
         };
-        let doubled = first.saturating_mul(1 << self.failures.min(16));
-        self.failures = self.failures.saturating_add(1);
-        doubled.min(longest).mul_f64(0.5 + fraction / 2.0)
+        jittered(self.delay, fraction)
     }
 
     /// The short delay that replaces the backoff while the client has no connection to the leader.
     pub(super) fn urgent_delay(fraction: f64) -> Duration {
-        INITIAL_DELAY.mul_f64(fraction)
+        URGENT_DELAY_MAX.mul_f64(fraction)
     }
 }
 
@@ -97,19 +91,24 @@ mod tests {
         let cases: &[Case] = &[
             (
                 "the delay doubles while no replica responds, up to a second",
-                &[(BRIEF, true, 1.0); 12],
-                &[2, 4, 8, 16, 32, 64, 128, 256, 512, 1000, 1000, 1000],
+                &[(BRIEF, true, 1.0); 8],
+                &[20, 40, 80, 160, 320, 640, 1000, 1000],
             ),
             (
                 "the delay is longer while another replica responds",
-                &[(BRIEF, false, 1.0); 9],
-                &[30, 60, 120, 240, 480, 960, 1920, 3840, 4000],
+                &[(BRIEF, false, 1.0); 6],
+                &[20, 1000, 2000, 4000, 5000, 5000],
             ),
-            ("jitter at most halves the delay", &[(BRIEF, false, 0.0)], &[15]),
+            ("jitter at most halves the delay", &[(BRIEF, false, 0.0)], &[10]),
+            (
+                "the last connection is dialled again at once",
+                &[(STABLE, true, 1.0), (BRIEF, true, 1.0)],
+                &[2, 20],
+            ),
             (
                 "a stable connection resets the delay, a brief connection does not",
                 &[(STABLE, false, 1.0), (BRIEF, false, 1.0), (STABLE, false, 1.0)],
-                &[30, 60, 30],
+                &[20, 1000, 20],
             ),
         ];
         for (name, inputs, want) in cases {

@@ -1,31 +1,52 @@
 //! Closes a connection from outside, which fails all of its calls and streams.
 //!
 //! Dropping a channel does not do that: its connection lives for as long as any call or dial is in flight.
+//!
+//! In turn, the socket of a connection that has timed out stays open until its [`Breaker`] is dropped. A replica that was
+//! only paused would take the close for the crash of this process.
 
+use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, Listener, Network, Socket, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+
+use crate::deadline::lenient_sleep;
+use crate::timers::REPORT_INTERVAL;
 
 /// Controls one connection. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Breaker(watch::Sender<State>);
+pub(crate) struct Breaker(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
     /// Set once the connection is dialled.
     socket: Option<Socket>,
-    /// Shows progress where the kernel reports none, as on a network of the caller's.
-    has_read: Arc<AtomicBool>,
+    activity: Arc<Mutex<Activity>>,
     break_after: Option<Duration>,
+}
+
+#[derive(Default)]
+struct Activity {
+    heard_at: Option<Instant>,
+    timed_out: Option<Stream>,
+}
+
+impl fmt::Debug for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Activity").finish_non_exhaustive()
+    }
+}
+
+fn lock(activity: &Mutex<Activity>) -> MutexGuard<'_, Activity> {
+    activity.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Breaker {
@@ -39,15 +60,19 @@ impl Breaker {
         self.0.borrow().socket.is_some()
     }
 
+    /// When data last arrived.
+    pub(super) fn heard_at(&self) -> Option<Instant> {
+        lock(&self.0.borrow().activity).heard_at
+    }
+
     /// Waits until the connection has made no progress for `period`.
     pub(super) async fn wait_for_stall(&self, period: Duration) {
         let socket = self.0.borrow().socket.clone().unwrap_or_default();
-        let has_read = Arc::clone(&self.0.borrow().has_read);
         loop {
-            has_read.store(false, Ordering::Relaxed);
-            let before = socket.counters();
-            sleep(period).await;
-            if !has_read.load(Ordering::Relaxed) && !socket.counters().shows_progress_since(before) {
+            // A network of the caller's has no counters.
+            let (heard_at, before) = (self.heard_at(), socket.counters());
+            lenient_sleep(period).await;
+            if self.heard_at() == heard_at && !socket.counters().shows_progress_since(before) {
                 return;
             }
         }
@@ -95,7 +120,7 @@ impl Network for BreakableNetwork {
                 .send_modify(|state| state.socket = Some(socket.clone()));
             let stream = BreakableStream {
                 open: Some((stream, breaking)),
-                has_read: Arc::clone(&self.breaker.0.borrow().has_read),
+                activity: Arc::clone(&self.breaker.0.borrow().activity),
             };
             Ok(Stream::new(stream).with_socket(socket))
         })
@@ -109,7 +134,7 @@ impl Network for BreakableNetwork {
 struct BreakableStream {
     /// The stream and the wait for its break; `None` afterwards.
     open: Option<(Stream, BoxFuture<'static, ()>)>,
-    has_read: Arc<AtomicBool>,
+    activity: Arc<Mutex<Activity>>,
 }
 
 impl BreakableStream {
@@ -130,6 +155,17 @@ impl BreakableStream {
     }
 }
 
+impl Drop for BreakableStream {
+    fn drop(&mut self) {
+        if let Some((stream, _breaking)) = self.open.take() {
+            let mut activity = lock(&self.activity);
+            if activity.heard_at.is_some_and(|at| at.elapsed() > REPORT_INTERVAL) {
+                activity.timed_out = Some(stream);
+            }
+        }
+    }
+}
+
 impl AsyncRead for BreakableStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -137,7 +173,7 @@ impl AsyncRead for BreakableStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(self.poll(cx, |stream, cx| stream.poll_read(cx, buffer)))?;
-        self.has_read.store(true, Ordering::Relaxed);
+        lock(&self.activity).heard_at = Some(Instant::now());
         Poll::Ready(Ok(()))
     }
 }

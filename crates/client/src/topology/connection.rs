@@ -14,16 +14,14 @@ use super::breaker::Breaker;
 use super::report::ReplicaReport;
 use super::state::{Link, Topology};
 use crate::status_text::describe_status;
+use crate::timers::{REPORT_INTERVAL, REPORT_TIMEOUT};
 use crate::transport::Transport;
 
 /// The longest that a lookup, the handshakes and the first response may take together.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
-/// A connection that is silent for this long is pinged. Replicas repeat their report every four seconds, so
-/// healthy ones are never pinged: with tens of thousands of connections, pings would keep both ends busy.
-const PING_AFTER: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A connection is pinged only once a report is overdue: with tens of thousands of connections, pings of healthy ones
+/// would keep both ends busy.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A topology stream is dead after three missed reports, unless other data still arrives on its connection.
-const SILENCE_MAX: Duration = Duration::from_secs(12);
 /// A `WatchTopology` response header of the replicas that relay.
 const CONNECTION_ID_HEADER: &str = "quorate-connection-id";
 /// The same for the replicas that forward.
@@ -59,12 +57,12 @@ impl Connection {
         breaker: Breaker,
     ) -> BoxFuture<'_, Result<Self, String>> {
         Box::pin(async move {
-            let endpoint = channel_endpoint(&address, OPEN_TIMEOUT)
+            let endpoint = channel_endpoint(&address, CONNECT_TIMEOUT)
                 .map_err(|error| format!("is not a valid address ({error})"))?;
             let (read_error, mut guard) = (LastReadError::default(), AttemptGuard(Some(breaker.clone())));
             let network = breaker.network(network);
             let (channel, traffic) =
-                connect_lazy_with_keepalive(endpoint, network, &read_error, PING_AFTER, PING_TIMEOUT);
+                connect_lazy_with_keepalive(endpoint, network, &read_error, REPORT_INTERVAL, PING_TIMEOUT);
             let transport = Transport::new(channel, topology.login.clone(), traffic);
             let connection = Self::start_reports(topology, address, transport, breaker, read_error).await?;
             guard.0 = None;
@@ -102,9 +100,9 @@ impl Connection {
                 let (headers, mut reports, _) = client.watch_topology(request).await?.into_parts();
                 Ok::<_, Status>((headers, reports.message().await?, reports))
             };
-            let (headers, first_report, reports) = timeout(OPEN_TIMEOUT, opening)
+            let (headers, first_report, reports) = timeout(CONNECT_TIMEOUT, opening)
                 .await
-                .map_err(|_| format!("no response within {OPEN_TIMEOUT:?}"))?
+                .map_err(|_| format!("no response within {CONNECT_TIMEOUT:?}"))?
                 .map_err(|status| read_error.explain(describe_status(&status)))?;
             topology.on_headers(&headers);
             let first_report = ReplicaReport::from_proto(first_report.ok_or("closed the topology stream")?);
@@ -116,6 +114,7 @@ impl Connection {
                     id_at_replica: id_at_replica.and_then(|id| id.to_str().ok()?.parse().ok()),
                     forwards: headers.contains_key(FORWARDS_HEADER),
                     is_detour: false,
+                    reported_leader: None,
                     transport,
                     breaker,
                 },
@@ -142,17 +141,17 @@ impl Connection {
         topology.on_report(&link, first_report);
         Box::pin(async move {
             loop {
-                let report = topology.report_if_overdue_after(PING_AFTER, reports.message());
+                let report = topology.report_if_overdue_after(REPORT_INTERVAL, reports.message());
                 let report = tokio::select! {
                     biased;
-                    report = link.transport.traffic.unless_stalled(SILENCE_MAX, report) => report,
+                    report = link.transport.traffic.unless_stalled(REPORT_TIMEOUT, report) => report,
                     () = link.transport.wait_until_retired() => return RETIRED.to_owned(),
                 };
                 match report {
                     Some(Ok(Some(report))) => topology.on_report(&link, ReplicaReport::from_proto(report)),
                     Some(Ok(None)) => return "closed the topology stream".to_owned(),
                     Some(Err(status)) => return read_error.explain(describe_status(&status)),
-                    None => return format!("sent nothing for {SILENCE_MAX:?}"),
+                    None => return format!("sent nothing for {REPORT_TIMEOUT:?}"),
                 }
             }
         })

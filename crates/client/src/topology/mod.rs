@@ -12,6 +12,7 @@ mod ip_fallback;
 mod leader_probe;
 mod overdue;
 mod path;
+mod path_search;
 mod path_trial;
 mod redial;
 mod report;
@@ -19,6 +20,7 @@ mod rotation;
 mod state;
 mod tracker;
 mod tunnel;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +31,6 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use ip_fallback::IpFallbackNetwork;
 pub(crate) use leader_probe::LATE_THRESHOLD;
-pub(crate) use overdue::{KeepaliveTimer, OVERDUE_AFTER};
 use path::keep_path;
 use path_trial::Networks;
 pub use report::Leader;

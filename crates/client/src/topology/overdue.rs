@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::timeout;
 
 use super::state::Topology;
-
-/// Leaves a role's holder, with its TTL of three seconds, the time to change its path.
-pub(crate) const OVERDUE_AFTER: Duration = Duration::from_millis(250);
+use crate::timers::PROBE_AFTER;
 
 impl Topology {
     pub(crate) fn report_overdue(&self) {
@@ -15,7 +13,7 @@ impl Topology {
     }
 
     pub(crate) async fn report_if_overdue<T>(&self, response: impl Future<Output = T>) -> T {
-        self.report_if_overdue_after(OVERDUE_AFTER, response).await
+        self.report_if_overdue_after(PROBE_AFTER, response).await
     }
 
     pub(super) async fn report_if_overdue_after<T>(
@@ -29,28 +27,5 @@ impl Topology {
         }
         self.report_overdue();
         response.await
-    }
-}
-
-/// Times the latest keepalive of a session's stream.
-#[derive(Debug, Default)]
-pub(crate) struct KeepaliveTimer(Option<Instant>);
-
-impl KeepaliveTimer {
-    pub(crate) fn on_sent(&mut self) {
-        self.0.get_or_insert_with(|| Instant::now() + OVERDUE_AFTER);
-    }
-
-    pub(crate) fn on_response(&mut self) {
-        self.0 = None;
-    }
-
-    /// Returns once for each keepalive that is overdue. Cancel-safe.
-    pub(crate) async fn overdue(&mut self) {
-        match self.0 {
-            Some(due) => sleep_until(due).await,
-            None => std::future::pending().await,
-        }
-        self.0 = None;
     }
 }

@@ -10,29 +10,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_api::v1;
-use quorate_host::entropy;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::connection::RETIRED;
-use super::overdue::OVERDUE_AFTER;
-use super::path_trial::{Found, Networks, Path, PathTrials, STAGGER};
+use super::path_search::{PathSearch, SearchHistory};
+use super::path_trial::{Found, Networks, Path, PathTrials};
 use super::state::{Link, Topology, TopologyView};
-
-/// How long a probe or a redial may take before new connections are tried. Most failovers are over by then.
-const DOUBT_TIMEOUT: Duration = Duration::from_millis(500);
-/// These double with each search that finds no path, up to three times.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
-const SEARCH_PAUSE: Duration = Duration::from_millis(250);
-/// The pause after a check that opened connections. More checks would add to the load of a busy leader or link.
-const BUSY_PAUSE: Duration = Duration::from_secs(5);
-/// How long a connection may stay stalled after a new one has worked on its path.
-const STALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// A proxy can hide that a connection is only full. So a second stall within this time may last as long.
-const REPLACEMENT_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The interval between the checks of the direct path. It doubles with each return, up to five times.
-const RETURN_INTERVAL: Duration = Duration::from_secs(5);
-/// After a return to the direct path, the calls on the detour have this long to finish.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::timers::{DRAIN, PROBE_AFTER, PROBE_PAUSE_MAX, RETURN_INTERVAL, SILENCE, TRIAL_PAUSE};
 
 /// The connection through another replica that is in use, until this is dropped.
 struct Detour<'a> {
@@ -66,7 +50,7 @@ pub(super) async fn keep_path(topology: &Topology, networks: &Networks) {
                     leader,
                     address: address.into(),
                 },
-                first_search_at: *first_search_at.get_or_insert_with(|| Instant::now() + DOUBT_TIMEOUT),
+                first_search_at: *first_search_at.get_or_insert_with(|| Instant::now() + SILENCE),
             };
             Box::pin(chooser.run()).await;
         };
@@ -87,11 +71,11 @@ struct PathChooser<'a> {
 
 impl<'a> PathChooser<'a> {
     async fn run(&self) {
-        let (mut returns, mut replaced_at) = (0, None);
+        let (mut returns, mut history) = (0, SearchHistory::default());
         let mut detour: Option<Detour<'a>> = None;
         loop {
             let found = match &mut detour {
-                None => Some(self.find_better_path(None, &mut replaced_at).await),
+                None => Some(self.find_better_path(None, &mut history).await),
                 Some(detour) => tokio::select! {
                     biased;
                     why = &mut detour.watching => {
@@ -101,10 +85,10 @@ impl<'a> PathChooser<'a> {
                         }
                         None
                     }
-                    found = self.find_better_path(Some(&detour.path), &mut replaced_at) => Some(found),
+                    found = self.find_better_path(Some(&detour.path), &mut history) => Some(found),
                     () = self.wait_for_direct_path(RETURN_INTERVAL * (1 << returns)) => {
                         tracing::info!(leader = %self.trials.address, "the direct path to the leader works again");
-                        detour.link.breaker.break_after(DRAIN_TIMEOUT);
+                        detour.link.breaker.break_after(DRAIN);
                         returns = (returns + 1).min(5);
                         None
                     }
@@ -140,12 +124,10 @@ impl<'a> PathChooser<'a> {
     }
 
     /// Waits until the current connection fails and another works. `detour` is the current path, unless it is direct.
-    async fn find_better_path(&self, detour: Option<&Path>, replaced_at: &mut Option<Instant>) -> Found {
-        let (mut failures, mut pause) = (0, OVERDUE_AFTER);
+    async fn find_better_path(&self, detour: Option<&Path>, history: &mut SearchHistory) -> Found {
+        let mut pause = PROBE_AFTER;
         loop {
-            if failures == 0 {
-                self.wait_for_doubt(pause).await;
-            }
+            self.wait_for_doubt(pause).await;
             let view = Arc::clone(&self.topology.views.borrow());
             let current = self.link_in_use().map(|link| {
                 let direct = || Path::Direct(Arc::clone(&link.address));
@@ -153,75 +135,35 @@ impl<'a> PathChooser<'a> {
             });
             let link = current.as_ref().map(|(_, link)| link);
             if link.is_some_and(|link| link.id_at_replica.is_none()) {
-                failures = 0;
                 continue;
             }
             let is_urgent = link.is_none() && !self.topology.had_direct_path();
-            let (scale, began) = (1 << failures.min(3), Instant::now());
-            let search = async {
-                let start = if is_urgent {
-                    self.first_search_at
-                } else {
-                    began + DOUBT_TIMEOUT
-                };
-                if start > began {
-                    sleep_until(start).await;
+            let search = PathSearch {
+                trials: &self.trials,
+                current: current.as_ref(),
+                began: Instant::now(),
+            };
+            let searching = async {
+                if !is_urgent {
+                    return search.run(history).await;
                 }
-                let found = timeout(SEARCH_TIMEOUT * scale, self.trials.search(current.as_ref())).await;
-                let Ok(Some(found)) = found else {
-                    sleep((SEARCH_PAUSE * scale).mul_f64(1.0 + entropy::random_fraction())).await;
-                    return None;
-                };
-                Some(match &current {
-                    Some(current) => self.give_last_chance(current, found, replaced_at).await,
-                    None => found,
-                })
+                if self.first_search_at > search.began {
+                    sleep_until(self.first_search_at).await;
+                }
+                search.run_without_direct_path().await
             };
             let has_changed = |now: &TopologyView| {
                 self.leader_connection(now) != link.map(|link| link.id)
                     || (is_urgent && now.newest_connection() > view.newest_connection())
             };
-            (failures, pause) = tokio::select! {
+            pause = tokio::select! {
                 biased;
-                () = self.wait_for_view(has_changed) => (0, OVERDUE_AFTER),
-                () = self.confirm(link) => {
-                    (0, if began.elapsed() < DOUBT_TIMEOUT { OVERDUE_AFTER } else { BUSY_PAUSE })
-                }
-                found = Box::pin(search) => match found {
-                    Some(found) => return found,
-                    None => (failures + 1, BUSY_PAUSE),
-                },
+                () = self.wait_for_view(has_changed) => PROBE_AFTER,
+                // The slower the leader, the fewer probes it gets.
+                () = self.confirm(link) => (8 * search.began.elapsed()).clamp(PROBE_AFTER, PROBE_PAUSE_MAX),
+                found = Box::pin(searching) => return found,
             };
         }
-    }
-
-    /// This comes last, so that the current path does not lose to one that was tried after an outage.
-    async fn give_last_chance(
-        &self,
-        (path, link): &(Path, Link),
-        mut found: Found,
-        replaced_at: &mut Option<Instant>,
-    ) -> Found {
-        if found.path != *path {
-            let again = timeout(
-                STAGGER + 2 * found.took,
-                self.trials
-                    .try_path(path.clone(), None, link.id_at_replica.unwrap_or(0)),
-            );
-            let Ok(Some(again)) = again.await else {
-                return found;
-            };
-            found = again;
-        }
-        let is_repeated = replaced_at.is_some_and(|at| at.elapsed() < REPLACEMENT_INTERVAL_MIN);
-        let limit = if is_repeated {
-            REPLACEMENT_INTERVAL_MIN
-        } else {
-            STALL_TIMEOUT
-        };
-        link.breaker.wait_for_stall(limit + 2 * found.took).await;
-        *replaced_at = Some(Instant::now());
-        found
     }
 
     async fn wait_for_doubt(&self, pause: Duration) {
@@ -240,7 +182,7 @@ impl<'a> PathChooser<'a> {
         loop {
             sleep(interval).await;
             if let Some((direct @ Path::Direct(_), _)) = self.trials.paths().into_iter().next()
-                && let Ok(Some(_)) = timeout(SEARCH_TIMEOUT, self.trials.try_path(direct, None, 0)).await
+                && let Ok(Some(_)) = timeout(RETURN_INTERVAL, self.trials.try_path(direct, None, 0)).await
             {
                 return;
             }
@@ -253,7 +195,7 @@ impl<'a> PathChooser<'a> {
             return std::future::pending().await;
         };
         // A proxy can fail one call and pass the next. The pauses grow, because a rejection looks like progress.
-        let mut pause = STAGGER;
+        let mut pause = TRIAL_PAUSE;
         while self
             .trials
             .probe(link, v1::ProbePathRequest::default())
@@ -261,7 +203,7 @@ impl<'a> PathChooser<'a> {
             .is_err()
         {
             sleep(pause).await;
-            pause = BUSY_PAUSE.min(2 * pause);
+            pause = PROBE_PAUSE_MAX.min(2 * pause);
         }
     }
 

@@ -3,21 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use quorate_api::v1;
 use quorate_host::{Network, entropy};
 use quorate_tls::ClientTls;
 use quorate_types::NodeId;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::breaker::Breaker;
 use super::connection::Connection;
 use super::state::{Link, Topology};
 use super::tunnel::TunnelNetwork;
 
-/// Each path starts this long after the one before it.
-pub(super) const STAGGER: Duration = Duration::from_millis(250);
 /// More than a jumbo frame.
 const PADDING_BYTES: usize = 10_000;
 
@@ -53,33 +49,6 @@ pub(super) struct PathTrials<'a> {
 }
 
 impl PathTrials<'_> {
-    /// Returns the first path that works. The current one is tried last, with a new connection.
-    pub(super) async fn search(&self, current: Option<&(Path, Link)>) -> Option<Found> {
-        let replaces = current.and_then(|(_, link)| link.id_at_replica).unwrap_or(0);
-        let mut others = self.paths();
-        others.retain(|(path, _)| current.is_none_or(|(current, _)| current != path));
-        let mut trials = Vec::from_iter(others.iter().chain(current).map(|(path, _)| (path.clone(), None)));
-        if !self.topology.had_direct_path() {
-            // A load balancer may send a new connection to the replica that has just failed.
-            trials.extend_from_within(..);
-            if current.is_none() {
-                trials.splice(..0, others.into_iter().map(|(path, link)| (path, Some(link))));
-            }
-        }
-        let trials = trials.into_iter().zip(0_u32..);
-        let mut trials = FuturesUnordered::from_iter(trials.map(|((path, shared), position)| async move {
-            if position > 0 {
-                sleep(STAGGER * position).await;
-            }
-            self.try_path(path, shared, replaces).await
-        }));
-        loop {
-            if let Some(found) = trials.next().await? {
-                return Some(found);
-            }
-        }
-    }
-
     /// Opens a new connection, unless `shared` is one.
     pub(super) async fn try_path(&self, path: Path, shared: Option<Link>, replaces: u64) -> Option<Found> {
         let (began, is_shared) = (Instant::now(), shared.is_some());

@@ -10,13 +10,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_host::{Network, entropy};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::backoff::{Backoff, DELAY_MAX};
+use super::backoff::Backoff;
 use super::breaker::Breaker;
 use super::connection::{Connection, RETIRED};
 use super::rotation::network_after;
 use super::state::Topology;
+use crate::deadline::lenient_timeout;
 
 /// An address that has failed for this long is logged as a warning, once. A restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -37,6 +38,8 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
     // Counted only while no replica responds: one that does names the others.
     let mut failures = 0;
     let (mut delay, mut late_attempt) = (None, None);
+    // Holds the socket of a connection that has timed out, until the next one works.
+    let mut last_breaker = None;
     let mut warn_at = Some(Instant::now() + WARN_AFTER);
     loop {
         let (network, limit) = (network_after(failures, &network), backoff.response_timeout());
@@ -55,6 +58,7 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         let why = match connected {
             Ok(connection) => {
                 late_attempt = None;
+                last_breaker.replace(connection.link.breaker.clone());
                 let began = Instant::now();
                 let why = connection.watch(&topology).await;
                 (lifetime, warn_at) = (began.elapsed(), Some(Instant::now() + WARN_AFTER));
@@ -91,7 +95,7 @@ async fn wait_to_redial(delay: Duration, urgent_redials: &mut watch::Receiver<u6
         biased;
         changed = urgent_redials.changed() => match changed {
             Ok(()) => sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await,
-            Err(_) => sleep(DELAY_MAX).await,
+            Err(_) => sleep(delay).await,
         },
         () = sleep(delay) => {}
     }
@@ -107,7 +111,7 @@ async fn connect<'a>(
     let breaker = Breaker::default();
     let mut attempt = Connection::open(topology, network, Arc::clone(address), breaker.clone());
     for _ in 0..2 {
-        if let Ok(ended) = timeout(limit / 2, &mut attempt).await {
+        if let Some(ended) = lenient_timeout(limit / 2, &mut attempt).await {
             return ended.map_err(Failure::Ended);
         }
         if !breaker.is_dialled() {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_api::v1;
 use quorate_types::NodeId;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tonic::Request;
 
 use super::breaker::Breaker;
@@ -27,6 +28,8 @@ pub(crate) struct Route {
     /// Whether the replica was the cached leader when this route was created.
     pub(crate) is_leader: bool,
     pub(crate) transport: Transport,
+    /// Keeps the socket open after a timeout, until a session has moved to another route.
+    pub(crate) _breaker: Breaker,
 }
 
 /// A handle to a connection.
@@ -41,8 +44,20 @@ pub(super) struct Link {
     pub(super) forwards: bool,
     /// Calls use a detour to the leader from its first report on, until it is removed.
     pub(super) is_detour: bool,
+    /// The leader in the replica's latest report, when this handle was taken from the topology.
+    pub(super) reported_leader: Option<NodeId>,
     pub(super) transport: Transport,
     pub(super) breaker: Breaker,
+}
+
+impl Link {
+    /// Probes the replica at the other end of the connection.
+    pub(super) async fn responds(&self) -> bool {
+        let mut client = v1::paths_client::PathsClient::new(self.transport.clone());
+        Box::pin(client.probe(v1::ProbePathRequest::default()))
+            .await
+            .is_ok()
+    }
 }
 
 /// The reachable replicas and the leader, at one instant.
@@ -151,6 +166,12 @@ impl Topology {
         self.change(|state| state.closed = true);
     }
 
+    /// When data last arrived on the connection that the calls to the leader use.
+    pub(crate) fn leader_heard_at(&self) -> Option<Instant> {
+        let leader = self.lock().tracker.leader()?.node;
+        self.link_to(leader)?.breaker.heard_at()
+    }
+
     /// The connection that the calls to `node` use.
     pub(super) fn link_to(&self, node: NodeId) -> Option<Link> {
         let state = self.lock();
@@ -176,12 +197,17 @@ impl Topology {
 
     pub(super) fn on_report(&self, link: &Link, report: ReplicaReport) {
         let address = &link.address;
+        let reported_leader = report.leader.as_ref().map(|leader| leader.node);
         self.change(|state| {
             if link.is_detour {
                 state.tracker.prefer(address);
             }
             if state.tracker.on_report(address, report) {
-                state.links.insert(Arc::clone(address), link.clone());
+                let link = Link {
+                    reported_leader,
+                    ..link.clone()
+                };
+                state.links.insert(Arc::clone(address), link);
             } else {
                 state.links.remove(address);
             }
@@ -282,6 +308,7 @@ impl State {
                 leader_version,
                 is_leader: cached_leader.as_ref().is_some_and(|leader| leader.node == node),
                 transport: link.transport.to_node(node),
+                _breaker: link.breaker.clone(),
             })
         });
         let routes: Vec<Route> = routes.collect();

@@ -135,7 +135,7 @@ impl LeaderTracker {
         self.leader_version
     }
 
-    /// Counts how often the leader was found to have no connection. Each increment cuts redial delays short.
+    /// Counts how often the leader, or every replica, had no connection. Each increment cuts redial delays short.
     pub(super) fn urgent_redials(&self) -> u64 {
         self.urgent_redials
     }
@@ -241,6 +241,8 @@ impl LeaderTracker {
         });
         if leader_lost {
             self.is_leader_suspect = true;
+        }
+        if leader_lost || (responder.is_some() && self.responding_nodes().is_empty()) {
             self.urgent_redials += 1;
         }
     }

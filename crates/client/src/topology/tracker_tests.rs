@@ -189,7 +189,16 @@ fn redialling_is_urgent_when_the_leader_has_no_connection() {
             1,
         ),
         ("the leader is lost", vec![leading(1, 5), Lost(1), Lost(1)], 1),
-        ("follower lost", vec![Report(report_of(2, 5, None)), Lost(2)], 0),
+        (
+            "follower lost",
+            vec![leading(1, 5), following(2, 1, 5), Lost(2)],
+            0,
+        ),
+        (
+            "the last replica is lost",
+            vec![Report(report_of(2, 5, None)), Lost(2)],
+            1,
+        ),
         (
             "a new leader that already responds",
             vec![Report(report_of(2, 5, None)), Hint(2, 6)],

@@ -18,7 +18,8 @@ use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
 use crate::error::Outcome;
 use crate::request_ids::RequestIdGuard;
-use crate::topology::{LATE_THRESHOLD, OVERDUE_AFTER, Route};
+use crate::timers::PROBE_AFTER;
+use crate::topology::{LATE_THRESHOLD, Route};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 use crate::write_request::streamed_with_id;
 
@@ -197,7 +198,7 @@ impl WriteSender {
             Some(late_at) if late_at > now => late_at,
             _ => {
                 self.core.topology.report_late_response();
-                if late_at.is_some_and(|late_at| late_at + OVERDUE_AFTER <= now) {
+                if late_at.is_some_and(|late_at| late_at + PROBE_AFTER <= now) {
                     self.core.topology.report_overdue();
                 }
                 now + LATE_THRESHOLD

@@ -21,5 +21,6 @@ mod replica;
 mod seeds;
 mod session;
 mod shutdown;
+mod slowness;
 mod watch;
 mod writes;

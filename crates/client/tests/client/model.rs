@@ -27,6 +27,10 @@ pub(crate) struct Model {
     pub(crate) open_streams: u32,
     /// How often the number of open session streams fell to zero.
     pub(crate) times_without_stream: u32,
+    pub(crate) streams_opened: u32,
+    /// Whether the replicas announce that they relay and forward. They only respond to probes.
+    pub(crate) offers_paths: bool,
+    pub(crate) holds_forwarded_calls: tokio::sync::watch::Sender<bool>,
     pub(crate) history: Vec<v1::WatchResponse>,
     pub(crate) compacted_below: u64,
     pub(crate) collections: Vec<String>,

@@ -14,6 +14,7 @@ use quorate_host::{Network, incoming};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::WatchStream;
+use tonic::metadata::MetadataMap;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -87,6 +88,7 @@ impl Replica {
             .add_service(v1::sessions_server::SessionsServer::new(self.clone()))
             .add_service(v1::watch_server::WatchServer::new(self.clone()))
             .add_service(v1::writes_server::WritesServer::new(self.clone()))
+            .add_service(v1::paths_server::PathsServer::new(self.clone()))
             .serve_with_incoming(incoming(listener));
         tokio::spawn(async move { server.await.expect("served") })
     }
@@ -147,6 +149,14 @@ impl Replica {
         self.model.lock().unwrap()
     }
 
+    async fn hold_if_forwarded(&self, metadata: &MetadataMap) {
+        let target = metadata.get("quorate-forward");
+        if target.is_some_and(|node| *node != self.node.to_string()) {
+            let mut held = self.model().holds_forwarded_calls.subscribe();
+            held.wait_for(|is_held| !is_held).await.expect("the model lives");
+        }
+    }
+
     /// Holds a request while no leader is known, and then admits or redirects it.
     async fn admit(&self) -> Result<(), Status> {
         let mut topology = self.topology.subscribe();
@@ -195,6 +205,7 @@ struct StreamGuard(Replica);
 impl StreamGuard {
     fn new(replica: &Replica) -> Self {
         replica.model().open_streams += 1;
+        replica.model().streams_opened += 1;
         Self(replica.clone())
     }
 }
@@ -227,6 +238,17 @@ impl v1::clients_server::Clients for Replica {
 }
 
 #[tonic::async_trait]
+impl v1::paths_server::Paths for Replica {
+    async fn probe(
+        &self,
+        request: Request<v1::ProbePathRequest>,
+    ) -> Result<Response<v1::ProbePathResponse>, Status> {
+        self.hold_if_forwarded(request.metadata()).await;
+        Ok(Response::new(v1::ProbePathResponse::default()))
+    }
+}
+
+#[tonic::async_trait]
 impl v1::ids_server::Ids for Replica {
     async fn alloc_id(
         &self,
@@ -248,6 +270,7 @@ impl v1::cluster_server::Cluster for Replica {
         &self,
         request: Request<v1::WatchTopologyRequest>,
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
+        self.hold_if_forwarded(request.metadata()).await;
         let is_low_priority = !request.get_ref().hurried;
         let topology = self.topology.subscribe();
         // The topology report is repeated every five seconds, the longest interval that the API allows.
@@ -265,7 +288,13 @@ impl v1::cluster_server::Cluster for Replica {
                 Some((Ok(now), (topology, false)))
             }
         });
-        Ok(Response::new(Box::pin(repeated)))
+        let mut response = Response::new(repeated.boxed());
+        if self.model().offers_paths {
+            for header in ["quorate-connection-id", "quorate-forwards"] {
+                response.metadata_mut().insert(header, 1.into());
+            }
+        }
+        Ok(response)
     }
 
     async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {

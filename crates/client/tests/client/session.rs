@@ -130,28 +130,19 @@ async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
     let cluster = Cluster::of_three().await;
     let client = cluster.client();
     let session = open(&client).await;
-    let opened = Instant::now();
     cluster[1].ignore_keepalives(true);
-    let SessionState::Jeopardy { since } = wait_for(&session, in_jeopardy).await else {
-        unreachable!()
-    };
-    assert_eq!(
-        (since - opened).as_secs(),
-        9,
-        "a third of the TTL until the next keepalive, and two thirds until it is overdue"
-    );
-    assert_eq!(
-        cluster.model().times_without_stream,
-        0,
-        "the session must always have a stream, or the leader would consider the worker dead"
-    );
-    cluster[1].ignore_keepalives(false);
-    wait_for(&session, |state| *state == SessionState::Ready).await;
-    sleep(Duration::from_millis(10)).await;
+    // A third of the TTL until the next keepalive, and another of silence.
+    sleep(TTL * 3 / 4).await;
+    assert_eq!(*session.state().borrow(), SessionState::Ready);
+    assert!(session.confirmed_until() > Instant::now() + TTL / 2);
     let model = cluster.model();
     assert_eq!(
-        (model.open_streams, model.times_without_stream),
-        (1, 0),
+        (
+            model.streams_opened,
+            model.open_streams,
+            model.times_without_stream
+        ),
+        (2, 1, 0),
         "the session has moved to a new stream"
     );
 }
@@ -164,15 +155,19 @@ async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() 
     let session = open(&client).await;
     assert_eq!(cluster.model().sessions_opened, 1);
     cluster[1].ignore_keepalives(true);
-    wait_for(&session, in_jeopardy).await;
+    sleep(TTL * 3 / 4).await;
+    assert!(in_jeopardy(&session.state().borrow()));
     cluster[1].ignore_keepalives(false);
-    let started = Instant::now();
-    wait_for(&session, |state| *state == SessionState::Ready).await;
+    let confirmed = session.confirmed_until();
+    sleep(TTL / 2).await;
+    assert_eq!(cluster.model().streams_opened, 1);
     assert!(
-        started.elapsed() >= Duration::from_secs(9),
-        "{:?}",
-        started.elapsed()
+        session.confirmed_until() > confirmed,
+        "the old stream still renews"
     );
+    sleep(TTL / 2).await;
+    assert_eq!(cluster.model().streams_opened, 2);
+    assert_eq!(*session.state().borrow(), SessionState::Ready);
     assert_eq!(cluster.model().times_without_stream, 0);
 }
 
@@ -207,6 +202,22 @@ async fn closing_ends_the_session_in_the_cluster_even_from_jeopardy() {
     cluster.elect(2, 2);
     closing.await.expect("no panic").expect("closed");
     assert!(cluster.model().sessions.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_session_is_closed_after_a_second_unless_it_is_strict() {
+    for is_strict in [false, true] {
+        let cluster = Cluster::of_three().await;
+        let (client, mut worker) = (cluster.client(), worker());
+        worker
+            .capacity
+            .insert("quorate.strict".to_owned(), is_strict.into());
+        drop(client.session(worker, TTL).open().await.expect("opened"));
+        sleep(Duration::from_millis(900)).await;
+        assert_eq!(cluster.model().sessions.len(), 1);
+        sleep(Duration::from_millis(200)).await;
+        assert_eq!(cluster.model().sessions.len(), usize::from(is_strict));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,106 @@
+//! Decides when a session's stream needs a replacement: "Keeping a session" in docs/internals/client-protocol.md.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate_host::entropy;
+use tokio::time::{Instant, sleep_until};
+
+use crate::deadline::LenientDeadline;
+use crate::timers::{PROBE_AFTER, jittered, keepalive, stream_silence};
+use crate::topology::Topology;
+
+/// Times the keepalives of one session, on each of its streams in turn.
+#[derive(Debug)]
+pub(crate) struct SilenceTimer {
+    ttl: Duration,
+    /// Doubles with each replacement, because the leader may only be slow.
+    limit: Duration,
+    /// The send times of the keepalives that await a response, oldest first.
+    in_flight: VecDeque<Instant>,
+    probe_at: Option<Instant>,
+    /// While a response is due: since when the stream is silent, and how long it may be.
+    silence: Option<(Instant, LenientDeadline)>,
+    is_replacing: bool,
+}
+
+impl SilenceTimer {
+    pub(crate) fn new(ttl: Duration) -> Self {
+        Self {
+            ttl,
+            limit: stream_silence(ttl),
+            in_flight: VecDeque::new(),
+            probe_at: None,
+            silence: None,
+            is_replacing: false,
+        }
+    }
+
+    pub(crate) fn on_opened(&mut self) {
+        *self = Self {
+            limit: self.limit,
+            ..Self::new(self.ttl)
+        };
+    }
+
+    pub(crate) fn on_keepalive_sent(&mut self) {
+        let now = Instant::now();
+        self.in_flight.push_back(now);
+        self.probe_at.get_or_insert(now + PROBE_AFTER);
+        if self.silence.is_none() {
+            self.restart();
+        }
+    }
+
+    /// Any message counts, because a `kept_alive` can wait behind thousands of others.
+    pub(crate) fn on_message(&mut self) {
+        self.restart();
+    }
+
+    /// Returns when the keepalive was sent.
+    pub(crate) fn on_kept_alive(&mut self) -> Option<Instant> {
+        let sent_at = self.in_flight.pop_front()?;
+        if sent_at.elapsed() < keepalive(self.ttl) {
+            self.limit = stream_silence(self.ttl);
+        }
+        self.probe_at = None;
+        self.restart();
+        Some(sent_at)
+    }
+
+    pub(crate) fn is_replacing(&self) -> bool {
+        self.is_replacing
+    }
+
+    /// Returns at most once for a stream, and has the path checked for each late keepalive. Cancel-safe.
+    pub(crate) async fn needs_replacement(&mut self, topology: &Topology) {
+        loop {
+            let Some((since, deadline)) = &mut self.silence else {
+                return std::future::pending().await;
+            };
+            tokio::select! {
+                biased;
+                () = sleep_until(self.probe_at.unwrap_or(*since)), if self.probe_at.is_some() => {
+                    self.probe_at = None;
+                    topology.report_overdue();
+                }
+                () = deadline.passed() => {
+                    // On a silent connection, a second stream would be silent too.
+                    if !self.is_replacing && topology.leader_heard_at() > Some(*since) {
+                        self.is_replacing = true;
+                        self.limit = self.ttl.min(2 * self.limit);
+                        return;
+                    }
+                    self.restart();
+                }
+            }
+        }
+    }
+
+    fn restart(&mut self) {
+        self.silence = (!self.in_flight.is_empty()).then(|| {
+            let limit = jittered(self.limit, entropy::random_fraction()).max(stream_silence(self.ttl));
+            (Instant::now(), LenientDeadline::after(limit))
+        });
+    }
+}

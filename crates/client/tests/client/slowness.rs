@@ -1,0 +1,141 @@
+//! Neither a slow leader nor a client that lacks CPU causes more load.
+
+use std::time::Duration;
+
+use quorate_client::{Client, Session, SessionState, v1};
+use tokio::time::{advance, sleep};
+
+use crate::cluster::{Cluster, spawn_allocate};
+use crate::model::address;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Node 1 leads, and the session has a TTL of three seconds.
+async fn start(nodes: u64) -> (Cluster, Client, Session) {
+    let cluster = Cluster::leaderless(nodes).await;
+    cluster.model().offers_paths = true;
+    cluster.elect(1, 1);
+    let client = cluster.client_with_seeds(&[1]);
+    let session = client
+        .session(v1::Worker::default(), 3 * SECOND)
+        .open()
+        .await
+        .expect("opened");
+    sleep(2 * SECOND).await;
+    (cluster, client, session)
+}
+
+fn dials(cluster: &Cluster) -> [usize; 3] {
+    [1, 2, 3].map(|node| cluster.network.dial_count(&address(node)))
+}
+
+async fn pause_leader(cluster: &Cluster, pause: Duration) {
+    cluster.network.freeze(&address(1), true);
+    cluster.model().holds_forwarded_calls.send_replace(true);
+    sleep(pause).await;
+    cluster.network.freeze(&address(1), false);
+    cluster.model().holds_forwarded_calls.send_replace(false);
+    sleep(SECOND / 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_leader_gets_no_new_connection_or_stream() {
+    let (cluster, _client, session) = start(3).await;
+    for seconds in [1, 2, 6, 3, 6, 6] {
+        pause_leader(&cluster, seconds * SECOND).await;
+        assert_eq!(*session.state().borrow(), SessionState::Ready);
+    }
+    assert_eq!(dials(&cluster), [1, 1, 1]);
+    let model = cluster.model();
+    assert_eq!((model.streams_opened, model.open_streams), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_leader_that_responds_to_other_replicas_starts_a_search() {
+    let (cluster, client, _session) = start(3).await;
+    cluster.network.freeze(&address(1), true);
+    let _call = spawn_allocate(&client, 1);
+    sleep(SECOND * 4 / 5).await;
+    let mut dialled = dials(&cluster).map(|count| count > 1);
+    dialled[1..].sort_unstable();
+    assert_eq!(dialled, [false, false, true], "one relay at a time");
+}
+
+#[tokio::test(start_paused = true)]
+async fn searches_without_a_witness_back_off() {
+    let (cluster, _client, _session) = start(1).await;
+    for _ in 0..30 {
+        pause_leader(&cluster, 2 * SECOND).await;
+    }
+    let dials = cluster.network.dial_count(&address(1));
+    assert!((2..=5).contains(&dials), "{dials}");
+    assert_eq!(cluster.model().streams_opened, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_behind_a_balancer_waits_for_a_slow_leader_unless_its_replica_is_cut_off() {
+    const BALANCER: u64 = 9;
+    let cluster = Cluster::of_three().await;
+    cluster.kill_all();
+    cluster.model().offers_paths = true;
+    cluster.model().holds_forwarded_calls.send_replace(true);
+    cluster[2].serve(&cluster.network, &address(BALANCER)).await;
+    let _client = cluster.client_with_seeds(&[BALANCER]);
+    sleep(5 * SECOND).await;
+    assert_eq!(cluster.network.dial_count(&address(BALANCER)), 1);
+    cluster[2].set_leader(1, None);
+    sleep(SECOND / 2).await;
+    assert!(cluster.network.dial_count(&address(BALANCER)) > 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_leader_sees_no_close_until_a_new_connection_works() {
+    let (cluster, _client, session) = start(1).await;
+    pause_leader(&cluster, 14 * SECOND).await;
+    sleep(SECOND).await;
+    assert_eq!(*session.state().borrow(), SessionState::Ready);
+    assert_eq!(cluster.model().times_without_stream, 0);
+    assert_eq!(cluster.network.connection_count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_replacements_of_a_silent_stream_back_off() {
+    let (cluster, _client, _session) = start(3).await;
+    cluster[1].ignore_keepalives(true);
+    sleep(60 * SECOND).await;
+    assert_eq!(dials(&cluster), [1, 1, 1]);
+    let model = cluster.model();
+    // Without a backoff, there would be 30.
+    assert!(
+        (15..=25).contains(&model.streams_opened),
+        "{}",
+        model.streams_opened
+    );
+    assert_eq!(model.times_without_stream, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_did_not_run_waits_again_before_it_dials() {
+    for is_starved in [true, false] {
+        let (cluster, client, _session) = start(1).await;
+        cluster.network.freeze(&address(1), true);
+        let _call = spawn_allocate(&client, 1);
+        sleep(SECOND / 3).await;
+        match is_starved {
+            true => advance(2 * SECOND).await,
+            false => sleep(2 * SECOND).await,
+        }
+        sleep(SECOND / 3).await;
+        assert_eq!(cluster.network.dial_count(&address(1)) == 1, is_starved);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_killed_leader_is_dialled_at_most_four_times_in_six_seconds() {
+    let (cluster, _client, _session) = start(3).await;
+    cluster.kill(1);
+    sleep(SECOND / 3).await;
+    cluster.elect(2, 2);
+    sleep(6 * SECOND).await;
+    assert!(matches!(dials(&cluster), [4 | 5, 1, 1]), "{:?}", dials(&cluster));
+}
