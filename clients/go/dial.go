@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -63,6 +64,8 @@ type connection struct {
 	err        error
 	// The last report, and the last message of any call.
 	reportedAt, heardAt instant
+	// The leader of the last report, or 0.
+	reportedLeader atomic.Uint64
 }
 
 func (c *connection) close() {
@@ -76,6 +79,7 @@ func (c *connection) readReport(report *wire.Topology) error {
 	if err := c.reports.RecvMsg(report); err != nil {
 		return err
 	}
+	c.reportedLeader.Store(report.Leader.GetNodeId())
 	c.reportedAt.setNow()
 	c.heardAt.setNow()
 	return nil

@@ -71,14 +71,16 @@ func (p *pathChooser) otherPaths(route *route) []trial {
 func (p *pathChooser) openWithin(ctx context.Context, trial trial, replaces uint64, timeout time.Duration) *connection {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var isLeaderSlow atomic.Bool
+	var responds atomic.Bool
 	if trial.shared != nil {
-		// If the replica itself responds, a new connection cannot help.
-		go func() { isLeaderSlow.Store(trial.shared.probe(ctx, &wire.ProbePathRequest{})) }()
+		go func() { responds.Store(trial.shared.probe(ctx, &wire.ProbePathRequest{})) }()
 	}
 	go func() {
-		if sleepPatiently(ctx, timeout); isLeaderSlow.Load() {
-			sleep(ctx, reportTimeout-timeout, nil)
+		limit := time.Now().Add(reportTimeout)
+		sleepPatiently(ctx, timeout)
+		// If the replica responds and still follows this leader, that is slow, and a new connection cannot help.
+		for responds.Load() && trial.shared.reportedLeader.Load() == p.leader.NodeId && ctx.Err() == nil && time.Now().Before(limit) {
+			sleep(ctx, silence, nil)
 		}
 		cancel()
 	}()
