@@ -10,6 +10,8 @@ from quorate.v1.error_pb2 import LeaderHint
 
 from quorate_worker import LeaderChannel
 
+WITH_PROBES = (("quorate-connection-id", "7"), ("quorate-forwards", "1"))
+
 
 class Arrival:
     def __init__(self, node, request, context):
@@ -34,6 +36,8 @@ class Routes(grpc.GenericRpcHandler):
     def service(self, details):
         if details.method.endswith("/JoinPool"):
             return grpc.stream_stream_rpc_method_handler(partial(self.fake.serve, self.node))
+        if details.method.endswith("/Probe") and self.fake.headers == WITH_PROBES:
+            return grpc.unary_unary_rpc_method_handler(self.fake.probe)
         serve = self.fake.watch if details.method.endswith("/WatchTopology") else self.fake.serve
         return grpc.unary_stream_rpc_method_handler(partial(serve, self.node))
 
@@ -45,6 +49,10 @@ class Fake:
         self.addresses = {n: f"127.0.0.1:{s.add_insecure_port('127.0.0.1:0')}" for n, s in self.servers.items()}
         # Those of a topology stream.
         self.headers = ()
+        # The topology streams so far: one for each connection.
+        self.watches = 0
+        # While this is set, the probes for the leader are counted and get no response.
+        self.is_leader_slow, self.held_probes = False, 0
         self.elect(1, 1)
 
     def elect(self, node, term):
@@ -52,7 +60,14 @@ class Fake:
         self.elected.set()
         self.elected = asyncio.Event()
 
+    async def probe(self, _, context):
+        if self.is_leader_slow and "quorate-forward" in dict(context.invocation_metadata()):
+            self.held_probes += 1
+            await asyncio.Future()
+        return b""
+
     async def watch(self, node, _, context):
+        self.watches += 1
         members = [MemberInfo(client_address=address) for address in self.addresses.values()]
         await context.send_initial_metadata(self.headers)
         while elected := self.elected:
@@ -75,9 +90,10 @@ class Fake:
         (await self.at(node)).fail(Code.FAILED_PRECONDITION, outcome="not-executed", **leader)
 
 
-def with_channel(**options):
+def with_channel(headers=(), **options):
     async def run(test):
         fake = Fake()
+        fake.headers = headers
         for server in fake.servers.values():
             await server.start()
         try:

@@ -163,3 +163,19 @@ def test_seeds_and_logins_are_checked():
             parse_seeds(seeds)
     with pytest.raises(ValueError, match="password"):
         Login("u")
+
+
+@with_channel()
+async def test_a_channel_that_closes_under_a_call_does_not_cancel_the_caller(fake, channel):
+    route = await channel._topology.wait_for_leader()
+    # gRPC raises one exception for a call in flight, and another for a new one.
+    for _ in range(2):
+        with pytest.raises(grpc.aio.AioRpcError, match="outcome is unknown"):
+            async with route.guard():
+                call = route.channel.unary_unary("/jobs.Jobs/Submit")(b"")
+                await route.channel.close()
+                await call
+    asyncio.current_task().cancel()
+    with pytest.raises(asyncio.CancelledError):
+        async with route.guard():
+            await asyncio.Future()

@@ -1,10 +1,11 @@
 """A pool worker whose leader is the test."""
 
 import asyncio
+import contextlib
 import logging
 
 import pytest
-from fake_cluster import with_channel
+from fake_cluster import WITH_PROBES, with_channel
 from quorate.v1.pool_pb2 import JoinPoolRequest, JoinPoolResponse, RunOrder, RunReport
 
 from quorate_worker import PoolWorker, StopTimeout, WorkerState
@@ -18,8 +19,11 @@ async def until(condition):
 
 class Leader:
     async def accept(self, fake):
-        self._stream = await fake.at(1)
-        await self.receive("open")
+        return await self.open(await fake.at(1))
+
+    async def open(self, stream):
+        self._stream = stream
+        self.resumes = (await self.receive("open")).session_id
         await self.send(opened={"session_id": 1, "epoch": 1})
         return self
 
@@ -33,6 +37,12 @@ class Leader:
         request = JoinPoolRequest.FromString(await self._stream.context.read())
         assert request.WhichOneof("kind") == kind
         return getattr(request, kind)
+
+    async def next_report(self):
+        while True:
+            request = JoinPoolRequest.FromString(await self._stream.context.read())
+            if request.HasField("report"):
+                return request.report
 
     async def expect(self, state, key):
         assert await self.receive("report") == RunReport(state=f"STATE_{state}", key=key, token=1)
@@ -106,18 +116,73 @@ def test_without_a_stop_timeout_a_stuck_handler_is_logged_and_awaited(caplog):
     assert any(level == logging.ERROR and "'stuck'" in text for _, level, text in caplog.record_tuples)
 
 
-@with_channel()
+@contextlib.asynccontextmanager
+async def running_worker(channel, ttl):
+    worker = PoolWorker(channel, "p", "w", ttl=ttl)
+    running = asyncio.create_task(worker.run(Handler()))
+    yield worker
+    assert not running.done()
+    await channel.close()
+    await asyncio.gather(running, return_exceptions=True)
+
+
+@with_channel(WITH_PROBES)
 async def test_orders_keep_the_stream_and_keepalives_need_no_response(fake, channel):
-    running = asyncio.create_task(PoolWorker(channel, "p", "w", ttl=6).run(Handler()))
-    leader = await Leader().accept(fake)
-    for _ in range(4):
-        await leader.receive("keep_alive")
-        await leader.order("FORGET", "a")
-    # Silence still breaks the stream.
-    leader = await Leader().accept(fake)
-    running.cancel()
-    await leader.send(closed={"why": "WHY_CLOSED"})
-    await asyncio.wait([running])
+    async with running_worker(channel, ttl=4):
+        leader = await Leader().accept(fake)
+        for _ in range(4):
+            await leader.receive("keep_alive")
+            await leader.order("FORGET", "a")
+        assert fake.arrivals.empty()
+
+
+@with_channel(WITH_PROBES)
+async def test_a_slow_leader_causes_no_dial_and_no_cancel(fake, channel):
+    fake.is_leader_slow = True
+    await until(lambda: len(channel._topology.connections()) == 3)
+    watches = fake.watches
+    async with running_worker(channel, ttl=1):
+        leader = await Leader().accept(fake)
+        # One probe goes to the leader, and one through each follower.
+        while fake.held_probes < 3:
+            await leader.receive("keep_alive")
+        assert fake.watches == watches and fake.arrivals.empty()
+
+
+@with_channel(WITH_PROBES)
+async def test_a_silent_stream_works_until_its_replacement_is_open(fake, channel):
+    async with running_worker(channel, ttl=3) as worker:
+        old = await Leader().open(stream := await fake.at(1))
+        replacement = await fake.at(1)
+        await old.order("RUN", "a")
+        assert (await old.next_report()).state == RunReport.STATE_READY
+        await old.order("FORGET", "a")
+        assert (await old.next_report()).state == RunReport.STATE_STOPPED
+        new = await Leader().open(replacement)
+        assert new.resumes == 1 and (await new.next_report()).key == "a"
+        await until(stream.result.cancelled)
+        assert worker.state.connected
+
+
+@with_channel(WITH_PROBES)
+async def test_a_replacement_outlasts_the_old_stream(fake, channel):
+    async with running_worker(channel, ttl=3) as worker:
+        await Leader().open(stream := await fake.at(1))
+        replacement = await fake.at(1)
+        await stream.respond(JoinPoolResponse(closed={"why": "WHY_LEADER_CHANGED"}).SerializeToString())
+        await until(lambda: not worker.state.connected)
+        await Leader().open(replacement)
+        await until(lambda: worker.state.connected)
+        assert fake.arrivals.empty()
+
+
+@with_channel()
+async def test_a_worker_outlasts_a_channel_that_closes_under_it(fake, channel):
+    async with running_worker(channel, ttl=600) as worker:
+        await Leader().accept(fake)
+        await until(lambda: worker.state.connected)
+        await channel._topology.route.channel.close()
+        assert (await Leader().accept(fake)).resumes == 1
 
 
 def test_a_strict_worker_starts_late_orders_only_after_a_timely_renewal():
@@ -130,6 +195,8 @@ def test_a_strict_worker_starts_late_orders_only_after_a_timely_renewal():
         assert list(iter(runs.next_report, None)) == [RunReport(state="STATE_STOPPED", key="b")]
         runs.extend(now + 600)
         assert [run.key for run in runs.running] == ["a"]
+        runs.extend(now + 60)
+        assert runs._deadline == now + 600
         await runs.stop_all()
 
     asyncio.run(test())

@@ -1,7 +1,6 @@
 """Decides whether, when and where a request is resent. See docs/internals/client-protocol.md."""
 
 import asyncio
-import random
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
@@ -9,10 +8,12 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 from quorate.v1.error_pb2 import LeaderHint
 
+from . import timers
 from .errors import Rejected, is_too_large, outcome_of, reason_of, rpc_error, trailer
 from .headers import to_node
 from .login import Token
-from .topology import REDIAL_SECONDS_MAX, Route, Topology, wait_at_most
+from .topology import Route, Topology
+from .waiting import jitter, wait_at_most
 
 # The server keeps a stored response for longer than this.
 RESEND_SECONDS = 60.0
@@ -31,9 +32,9 @@ Attempt = Callable[[Route, Headers], Awaitable[Result]]
 
 
 class Attempts:
-    """The attempts of one call."""
+    """The attempts of one call, or the streams of a session."""
 
-    def __init__(self, topology: Topology, token: Token | None) -> None:
+    def __init__(self, topology: Topology, token: Token | None, session_ttl: float = 0) -> None:
         self._topology, self._token = topology, token
         self._sent_token = token.value if token else ""
         # Log in before the next attempt.
@@ -41,6 +42,9 @@ class Attempts:
         # Set by the first attempt whose outcome is unknown.
         self._resend_until: float | None = None
         self._delay = self._failed_at = 0.0
+        self._is_session, self._delay_max = bool(session_ttl), RETRY_SECONDS_MAX
+        if session_ttl:
+            self._delay_max = min(timers.REOPEN_MAX, session_ttl / timers.KEEPALIVE_DIVISOR)
         self._last_error = ""
 
     async def call(self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
@@ -72,8 +76,10 @@ class Attempts:
             except AioRpcError as error:
                 raise Rejected(error.code().name, error.details() or "") from None
             try:
-                async with route.guard():
-                    return await attempt(route, headers)
+                async with route.guard(self._is_session):
+                    result = await attempt(route, headers)
+                route.connection.on_message()
+                return result
             except AioRpcError as error:
                 reason = reason_of(error)
                 if is_too_large(error) or (not self._is_temporary(error) and (reason or error.code() in FINAL_CODES)):
@@ -139,8 +145,8 @@ class Attempts:
             self._topology.follow(LeaderHint(node_id=node_id, address=trailer(error, "leader-address"), term=term))
         # A stream that has lasted is resumed at once.
         now = asyncio.get_running_loop().time()
-        if now - self._failed_at > REDIAL_SECONDS_MAX:
+        if now - self._failed_at > timers.REDIAL:
             self._delay = 0
         self._failed_at = now
-        self._delay = min(max(2 * self._delay, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX)
-        await wait_at_most(failed.ended, random.uniform(self._delay / 2, self._delay))
+        self._delay = min(max(2 * self._delay, RETRY_SECONDS_MIN), self._delay_max)
+        await wait_at_most(failed.ended, jitter(self._delay))

@@ -16,14 +16,16 @@ class Accepted:
     """An attempt that will not be resent."""
 
     call: Any
+    route: Route
     # A response that was read to find that out.
     unread: list[Any]
     interrupted: bool = False
 
-    def cancel_with(self, route: Route) -> None:
+    def cancel_with_route(self) -> None:
         def interrupt() -> None:
             self.interrupted = self.call.cancel()
 
+        route = self.route
         if route.ended.is_set():
             interrupt()
         elif not self.call.done():
@@ -52,8 +54,10 @@ class Call(aio.Call):
             yield response
 
     async def read(self) -> Any:
-        unread = (await self._sending).unread
-        return unread.pop() if unread else await self._use(lambda call: call.read())
+        accepted = await self._sending
+        response = accepted.unread.pop() if accepted.unread else await self._use(lambda call: call.read())
+        accepted.route.connection.on_message()
+        return response
 
     async def write(self, request: Any) -> None:
         await self._use(lambda call: call.write(request))

@@ -85,9 +85,9 @@ class LeaderChannel(grpc.aio.Channel):
     def stream_stream(self, method: str, *args: Any, **kwargs: Any) -> Any:
         return self._method(method, lambda to: to.stream_stream(method, *args, **kwargs), streams="requests")
 
-    async def _on_leader(self, attempt: Attempt[Result]) -> Result:
+    async def _on_leader(self, attempt: Attempt[Result], session_ttl: float = 0) -> Result:
         """Runs `attempt` until it returns or is rejected. A new leader cancels it and starts it again."""
-        return await Attempts(self._topology, self._token).repeat(attempt)
+        return await Attempts(self._topology, self._token, session_ttl).repeat(attempt)
 
     def _method(self, method: str, bind: Callable[[grpc.aio.Channel], Any], streams: str = "") -> Callable[..., Call]:
         def invoke(
@@ -100,17 +100,18 @@ class LeaderChannel(grpc.aio.Channel):
 
             async def attempt(route: Route, headers: Headers) -> Accepted:
                 call = bind(route.channel)(*request, timeout=time_until(deadline), metadata=headers, **options)
-                accepted = Accepted(call, [])
+                accepted = Accepted(call, route, [])
                 try:
                     if not streams:
                         await call
+                        route.connection.on_message()
                     # A redirect has no headers.
                     elif streams == "responses" and not await call.initial_metadata():
                         accepted.unread.append(await call.read())
                 except asyncio.CancelledError:
                     call.cancel()
                     raise
-                accepted.cancel_with(route)
+                accepted.cancel_with_route()
                 return accepted
 
             return Call(self._send(method, streams, attempt, tuple(metadata or ()), deadline), deadline)

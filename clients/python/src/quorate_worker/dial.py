@@ -1,14 +1,19 @@
 """Opens a connection to one address, up to the replica's first response."""
 
 import asyncio
+import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import grpc
 from quorate.v1.cluster_pb2 import Topology, WatchTopologyRequest
 from quorate.v1.cluster_pb2_grpc import ClusterStub
+from quorate.v1.path_pb2 import ProbePathRequest
+from quorate.v1.path_pb2_grpc import PathsStub
 
+from . import timers
 from .config import Tls
+from .errors import if_closed_raise
 from .headers import of_process
 
 # An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
@@ -17,9 +22,10 @@ ATTEMPT_INTERVAL_SECONDS, ATTEMPTS = 5, 4
 # Enough for the largest page of a listing, also from older replicas.
 RESPONSE_BYTES_MAX = 64 << 20
 Options = Sequence[tuple[str, int | str]]
+FAILURES = (grpc.aio.AioRpcError, OSError, ValueError)
 
 
-@dataclass
+@dataclass(eq=False)
 class Connection:
     channel: grpc.aio.Channel
     reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]"
@@ -34,6 +40,37 @@ class Connection:
     forwards: bool = False
     # The channel belongs to another connection.
     shared: bool = False
+    # The times of the last report, and of the last message of any call.
+    reported_at: float = field(default_factory=time.monotonic)
+    heard_at: float = field(default_factory=time.monotonic)
+    last_report: Topology = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.last_report = self.first_report
+
+    @property
+    def is_reporting(self) -> bool:
+        return time.monotonic() - self.reported_at < timers.REPORT_TIMEOUT
+
+    def on_message(self) -> None:
+        self.heard_at = time.monotonic()
+
+    async def next_report(self) -> Topology:
+        with if_closed_raise(ConnectionError):
+            self.last_report = await _read_report(self.reports)
+        self.reported_at = self.heard_at = time.monotonic()
+        return self.last_report
+
+    async def probe(self, request: ProbePathRequest, *metadata: tuple[str, str]) -> None:
+        with if_closed_raise(ConnectionError):
+            await PathsStub(self.channel).Probe(request, metadata=metadata)
+
+    async def responds(self, *metadata: tuple[str, str]) -> bool:
+        try:
+            await self.probe(ProbePathRequest(), *metadata)
+        except FAILURES:
+            return False
+        return True
 
     async def close(self) -> None:
         self.reports.cancel()
@@ -43,7 +80,7 @@ class Connection:
 
 class Dialer:
     def __init__(self, address: str, tls: Tls | None, options: Options) -> None:
-        self._address, self._tls, self._options = address, tls, options
+        self.address, self._tls, self._options = address, tls, options
         # A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
         self.direct = False
 
@@ -59,7 +96,7 @@ class Dialer:
                 for attempt in done:
                     connection = attempt.result()
                     _, self.direct = attempts.pop(attempt)
-                    connection.address, connection.direct = self._address, self.direct
+                    connection.address, connection.direct = self.address, self.direct
                     return connection
             raise TimeoutError
         finally:
@@ -77,19 +114,21 @@ class Dialer:
         }
         options = [*self._options, *(option for option in defaults.items() if option[0] not in given)]
         if self._tls:
-            return grpc.aio.secure_channel(self._address, self._tls.credentials(), options)
-        return grpc.aio.insecure_channel(self._address, options)
+            return grpc.aio.secure_channel(self.address, self._tls.credentials(), options)
+        return grpc.aio.insecure_channel(self.address, options)
 
 
 async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str]) -> Connection:
-    reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(hurried=True), metadata=(of_process(), *metadata))
-    first_report = await next_report(reports)
-    headers = await reports.initial_metadata()
+    request = WatchTopologyRequest(hurried=True)
+    with if_closed_raise(ConnectionError):
+        reports = ClusterStub(channel).WatchTopology(request, metadata=(of_process(), *metadata))
+        first_report = await _read_report(reports)
+        headers = await reports.initial_metadata()
     connection_id = int(headers.get("quorate-connection-id") or 0)
     return Connection(channel, reports, first_report, connection_id, forwards=bool(headers.get("quorate-forwards")))
 
 
-async def next_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:
+async def _read_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:
     report = await reports.read()
     if not isinstance(report, Topology):
         raise ConnectionError("closed the stream")

@@ -1,7 +1,11 @@
 """The package's errors, and the trailers of error.proto."""
 
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterator
+
 from grpc import StatusCode
-from grpc.aio import AioRpcError, Metadata
+from grpc.aio import AioRpcError, Metadata, UsageError
 
 
 class Rejected(Exception):
@@ -37,6 +41,23 @@ def rpc_error(code: StatusCode, outcome: str, details: str) -> AioRpcError:
 def leader_changed() -> AioRpcError:
     details = "the outcome is unknown: the leader changed, or its connection broke"
     return rpc_error(StatusCode.UNAVAILABLE, "unknown", details)
+
+
+@contextlib.contextmanager
+def if_closed_raise(error: Callable[[], Exception]) -> Iterator[None]:
+    """Needed around each use of a channel that another task may close.
+
+    gRPC then raises UsageError for a new call, and CancelledError for one in flight, as if the task were cancelled.
+    """
+    task = asyncio.current_task()
+    # A task that cleans up after its cancellation can make calls too.
+    cancellations = task.cancelling() if task else 0
+    try:
+        yield
+    except (asyncio.CancelledError, UsageError):
+        if task and task.cancelling() > cancellations:
+            raise
+        raise error() from None
 
 
 def outcome_of(error: AioRpcError) -> str:

@@ -10,123 +10,111 @@ import contextlib
 import math
 import random
 import time
+from functools import partial
 
-from quorate.v1.path_pb2 import ProbePathRequest
-
-from .dial import Connection
-from .path_trial import FAILURES, Replicas, Trials
-
-# A response that takes longer puts the path in doubt.
-OVERDUE_SECONDS = 0.25
-# How long a probe or a redial may take before new connections are tried. Most failovers are over by then.
-_DOUBT_SECONDS = 0.5
-# Each path starts this long after the one before it. The current path's last chance lasts at least as long.
-_STAGGER_SECONDS = 0.25
-# These double with each search that finds no path, up to three times.
-_SEARCH_SECONDS, _SEARCH_PAUSE_SECONDS = 5, 0.5
-# The pause after a check that opened connections. More checks would add to the load of a busy leader or link.
-_BUSY_PAUSE_SECONDS = 5
-# The interval between the checks of the direct path. It doubles with each return, up to five times.
-_RETURN_SECONDS = 5
-# How long a probe may stay without a response after a new connection has worked on its path.
-_STALL_SECONDS = 1.5
-# The connection may only be full, so a second stall within this time may last as long.
-_REPLACEMENT_SECONDS_MIN = 10
+from . import timers
+from .dial import FAILURES, Connection
+from .path_doubt import Doubt, SearchBackoff
+from .path_trial import Replicas, Trials
+from .waiting import jitter, sleep_patiently, until
 
 
 class Paths:
     def __init__(self, trials: Trials, replicas: Replicas) -> None:
         self._trials, self._replicas = trials, replicas
         self._returns, self._replaced_at = 0, -math.inf
+        self._backoff = SearchBackoff()
 
     async def replacement(self, current: Connection | None, overdue: asyncio.Event) -> Connection:
         """Waits until the current connection fails, if there is one, and returns one that works."""
+        leader_id = self._trials.leader.node_id
         if not current:
-            return (await self._search(None))[0]
-        pause = OVERDUE_SECONDS
+            began = time.monotonic() if self._replicas.had_direct_path else self._replicas.first_leader_at
+            return await self._resolve(Doubt(leader_id, None, began))
         while True:
-            await asyncio.sleep(pause)
             await overdue.wait()
             overdue.clear()
             began = time.monotonic()
-            if current.id and (found := await self._check(current)):
-                return found
-            pause = OVERDUE_SECONDS if time.monotonic() - began < _DOUBT_SECONDS else _BUSY_PAUSE_SECONDS
+            if current.id:
+                doubt = Doubt(leader_id, current, began)
+                with contextlib.suppress(TimeoutError):
+                    async with until(partial(doubt.confirm, current)):
+                        return await self._resolve(doubt)
+            # The slower the leader is, the fewer probes it gets.
+            await asyncio.sleep(min(max(8 * (time.monotonic() - began), timers.PROBE_AFTER), timers.PROBE_PAUSE_MAX))
 
     async def wait_for_direct_path(self) -> None:
         while True:
-            await asyncio.sleep(_RETURN_SECONDS << min(self._returns, 5))
+            await asyncio.sleep(timers.RETURN_INTERVAL * 2 ** min(self._returns, 5))
             direct = next(filter(self._trials.is_direct, self._other_paths(None)), None)
-            if direct and (connection := await self._open_within(direct, _SEARCH_SECONDS)):
+            if direct and (connection := await self._open_within(direct, timers.RETURN_INTERVAL)):
                 await connection.close()
                 self._returns += 1
                 return
 
-    async def _check(self, current: Connection) -> Connection | None:
-        """Returns None if the current connection works."""
-        found = None
-        try:
-            async with asyncio.timeout(None) as confirmed:
-                probe = asyncio.create_task(self._confirm(current, confirmed))
-                try:
-                    found, took = await self._search(current)
-                    # This comes last, so that the current path does not lose to one that was tried after an outage.
-                    limit = _STAGGER_SECONDS + 2 * took
-                    is_other = not self._is_same(found, current)
-                    if is_other and (again := await self._open_within(current, limit, current.id)):
-                        unused, found = found, again
-                        await unused.close()
-                    if self._is_same(found, current):
-                        is_repeated = time.monotonic() - self._replaced_at < _REPLACEMENT_SECONDS_MIN
-                        await asyncio.sleep((_REPLACEMENT_SECONDS_MIN if is_repeated else _STALL_SECONDS) + 2 * took)
-                        self._replaced_at = time.monotonic()
-                    replacement, found = found, None
-                    return replacement
-                finally:
-                    probe.cancel()
-        except TimeoutError:
-            pass
-        finally:
+    async def _resolve(self, doubt: Doubt) -> Connection:
+        """Searches until a path works."""
+        await doubt.wait_for_silence(timers.SILENCE)
+        while True:
+            backoff = self._backoff.seconds
+            try:
+                found = await self._search(doubt, backoff)
+            except asyncio.CancelledError:
+                # The probe has returned late.
+                if doubt.current:
+                    self._backoff.double(backoff)
+                raise
             if found:
-                await found.close()
+                self._backoff = SearchBackoff()
+                return found
+            self._backoff.double(backoff)
+
+    async def _search(self, doubt: Doubt, backoff: float) -> Connection | None:
+        """Tries one path at a time."""
+        current, witness = doubt.current, None
+        pause, quiet = jitter(backoff), timers.SILENCE
+        is_urgent = not current and not self._replicas.had_direct_path
+        if not is_urgent:
+            witness = await doubt.find_witness(self._other_paths(current), pause)
+            if not witness:
+                quiet += pause
+        for path, shares in self._plan(current, witness):
+            await doubt.wait_for_silence(quiet)
+            began = time.monotonic()
+            if shares:
+                found = await self._share_within(path, 2 * backoff)
+            else:
+                found = await self._open_within(path, 2 * backoff, current.id if current else 0)
+            took = time.monotonic() - began
+            if found:
+                return await self._give_last_chance(current, found, took) if current else found
+            await asyncio.sleep(timers.TRIAL_PAUSE - took)
+        # Otherwise the next search waits before it dials.
+        if is_urgent or witness:
+            await asyncio.sleep(pause)
         return None
 
-    async def _search(self, current: Connection | None) -> tuple[Connection, float]:
-        """Waits until a path works. Returns its connection, and how long that took."""
+    async def _give_last_chance(self, current: Connection, found: Connection, took: float) -> Connection:
+        """This comes last, so that the current path does not lose to one that was tried after an outage."""
+        try:
+            if not self._is_same(found, current):
+                again = await self._open_within(current, timers.TRIAL_PAUSE + 2 * took, current.id)
+                if not again:
+                    return found
+                unused, found = found, again
+                await unused.close()
+            is_repeated = time.monotonic() - self._replaced_at < timers.STALL_REPEATED
+            # gRPC does not show whether a full connection makes progress.
+            await sleep_patiently((timers.STALL_REPEATED if is_repeated else 3 * timers.STALL) + 2 * took)
+        except BaseException:
+            await found.close()
+            raise
+        self._replaced_at = time.monotonic()
+        return found
 
-        async def attempt(path: Connection, shares: bool, position: int) -> None:
-            await asyncio.sleep(position * _STAGGER_SECONDS)
-            began = time.monotonic()
-            with contextlib.suppress(*FAILURES):
-                opening = self._trials.share(path) if shares else self._trials.open(path, current.id if current else 0)
-                opened.append((await opening, time.monotonic() - began))
-
-        opened: list[tuple[Connection, float]] = []
-        scale = 1
-        while True:
-            is_urgent = not current and not self._replicas.had_direct_path
-            waited = time.monotonic() - self._replicas.first_leader_at if is_urgent else 0
-            await asyncio.sleep(_DOUBT_SECONDS - waited)
-            plan = enumerate(self._plan(current))
-            pending = {asyncio.create_task(attempt(*trial, position)) for position, trial in plan}
-            try:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_SEARCH_SECONDS * scale):
-                        while pending and not opened:
-                            _, pending = await asyncio.wait(pending, return_when="FIRST_COMPLETED")
-                if opened:
-                    return opened.pop(0)
-            finally:
-                for task in pending:
-                    task.cancel()
-                for unused, _took in opened:
-                    await unused.close()
-            await asyncio.sleep(random.uniform(0.5, 1) * _SEARCH_PAUSE_SECONDS * scale)
-            scale = min(2 * scale, 8)
-
-    def _plan(self, current: Connection | None) -> list[tuple[Connection, bool]]:
-        """The paths to try, and whether over their open connections. The current path comes last."""
-        others = self._other_paths(current)
+    def _plan(self, current: Connection | None, witness: Connection | None) -> list[tuple[Connection, bool]]:
+        """The paths to try, and whether over their open connections. The witness is first, the current path last."""
+        others = sorted(self._other_paths(current), key=lambda path: path is not witness)
         plan = [(path, False) for path in (*others, current) if path]
         if self._replicas.had_direct_path:
             return plan
@@ -135,9 +123,27 @@ class Paths:
 
     async def _open_within(self, path: Connection, seconds: float, replaces: int = 0) -> Connection | None:
         with contextlib.suppress(*FAILURES):
-            async with asyncio.timeout(seconds):
+            async with until(partial(sleep_patiently, seconds)):
                 return await self._trials.open(path, replaces)
         return None
+
+    async def _share_within(self, path: Connection, seconds: float) -> Connection | None:
+        limit, responds = time.monotonic() + timers.REPORT_TIMEOUT, asyncio.create_task(path.responds())
+
+        async def give_up() -> None:
+            await sleep_patiently(seconds)
+            if responds.done() and responds.result():
+                # If the replica still follows this leader, that is slow, and a new connection cannot help.
+                while path.last_report.leader.node_id == self._trials.leader.node_id and time.monotonic() < limit:
+                    await asyncio.sleep(timers.SILENCE)
+
+        try:
+            async with until(give_up):
+                return await self._trials.share(path)
+        except FAILURES:
+            return None
+        finally:
+            responds.cancel()
 
     def _is_same(self, one: Connection, other: Connection) -> bool:
         """All direct paths count as one."""
@@ -150,12 +156,3 @@ class Paths:
         if current:
             paths = [path for path in paths if not self._is_same(path, current)]
         return sorted(paths, key=lambda path: (not self._trials.is_direct(path), random.random()))
-
-    async def _confirm(self, connection: Connection, check: asyncio.Timeout) -> None:
-        """Ends the check if the connection responds. A proxy can fail one call and pass the next."""
-        while True:
-            with contextlib.suppress(*FAILURES):
-                await self._trials.probe(connection, ProbePathRequest())
-                check.reschedule(0)
-                return
-            await asyncio.sleep(_STAGGER_SECONDS)

@@ -3,20 +3,16 @@
 import contextlib
 from typing import Protocol
 
-import grpc
 from quorate.v1.cluster_pb2 import Topology
 from quorate.v1.error_pb2 import LeaderHint
 from quorate.v1.path_pb2 import ProbePathRequest
-from quorate.v1.path_pb2_grpc import PathsStub
 
 from .config import Tls
-from .dial import Connection, Dialer, Options, open_watch
+from .dial import FAILURES, Connection, Dialer, Options, open_watch
 from .headers import to_node
 
 # More than a jumbo frame.
 _PADDING = bytes(10_000)
-# UsageError: the owner of a shared channel has closed it.
-FAILURES = (grpc.aio.AioRpcError, grpc.aio.UsageError, OSError, ValueError)
 
 
 class Replicas(Protocol):
@@ -27,7 +23,7 @@ class Replicas(Protocol):
     first_leader_at: float
 
     def connections(self) -> list[Connection]:
-        """Those that pass through no other replica."""
+        """Those that respond, and pass through no other replica."""
 
     def learn_leader(self, report: Topology) -> None:
         """Takes the report of a connection that is not in use. Raises ValueError for one of another cluster."""
@@ -37,10 +33,10 @@ class Trials:
     """A path is given by a connection to its first replica."""
 
     def __init__(self, leader: LeaderHint, tls: Tls | None, options: Options, replicas: Replicas) -> None:
-        self._leader, self._tls, self._options, self._replicas = leader, tls, options, replicas
+        self.leader, self._tls, self._options, self._replicas = leader, tls, options, replicas
 
     def is_direct(self, path: Connection) -> bool:
-        return not path.relayed and path.first_report.node_id == self._leader.node_id
+        return not path.relayed and path.first_report.node_id == self.leader.node_id
 
     async def open(self, path: Connection, replaces: int = 0) -> Connection:
         """Returns a new connection to the leader, once large packets have passed both ways."""
@@ -62,15 +58,12 @@ class Trials:
             await connection.close()
             raise
 
-    async def probe(self, connection: Connection, request: ProbePathRequest) -> None:
-        await PathsStub(connection.channel).Probe(request, metadata=(to_node(self._leader.node_id),))
-
     async def _dial(self, path: Connection, is_tunnel: bool, replaces: int) -> Connection:
         dialer = self._tunnel_dialer(path.address) if is_tunnel else Dialer(path.address, self._tls, self._options)
         dialer.direct = path.direct
         connection = await dialer.connect()
         try:
-            if connection.first_report.node_id != self._leader.node_id:
+            if connection.first_report.node_id != self.leader.node_id:
                 # The client's only other connection may lead to a frozen leader.
                 self._replicas.learn_leader(connection.first_report)
                 connection.reports.cancel()
@@ -83,22 +76,22 @@ class Trials:
     async def _forward(self, first: Connection) -> Connection:
         if not first.forwards:
             raise ValueError("another replica responds")
-        connection = await open_watch(first.channel, to_node(self._leader.node_id))
+        connection = await open_watch(first.channel, to_node(self.leader.node_id))
         connection.direct = first.direct
         return connection
 
     async def _verify(self, connection: Connection, path: Connection, request: ProbePathRequest) -> Connection:
         self._replicas.learn_leader(connection.first_report)
-        if connection.first_report.node_id != self._leader.node_id:
+        if connection.first_report.node_id != self.leader.node_id:
             raise ValueError("another replica responds")
         request.padding = _PADDING
-        await self.probe(connection, request)
+        await connection.probe(request, to_node(self.leader.node_id))
         connection.address, connection.relayed = path.address, not self.is_direct(path)
         return connection
 
     def _tunnel_dialer(self, relay: str) -> Dialer:
         options = dict(self._options)
         # TLS verifies the authority.
-        options.setdefault("grpc.default_authority", options.get("grpc.ssl_target_name_override", self._leader.address))
+        options.setdefault("grpc.default_authority", options.get("grpc.ssl_target_name_override", self.leader.address))
         options |= {"grpc.http_proxy": f"http://{relay}", "grpc.enable_http_proxy": 1}
-        return Dialer(f"node-{self._leader.node_id}.quorate.invalid:443", self._tls, list(options.items()))
+        return Dialer(f"node-{self.leader.node_id}.quorate.invalid:443", self._tls, list(options.items()))

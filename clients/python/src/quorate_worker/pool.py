@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from dataclasses import dataclass
-from typing import Any
 
 from quorate.v1.pool_pb2 import OpenPoolSession
 
@@ -11,6 +10,7 @@ from .channel import LeaderChannel
 from .copies import CopyHandler, as_item_handler
 from .pool_session import PoolSession
 from .runs import ItemHandler
+from .waiting import first_of
 
 log = logging.getLogger(__name__)
 # If the leader does not confirm a close within this time, the session is left to expire.
@@ -106,7 +106,7 @@ class PoolWorker:
 
     async def _run_session(self, session: PoolSession) -> None:
         # In a task of its own, because the session must be renewed while the handlers stop.
-        attached = asyncio.create_task(self._channel._on_leader(session.attach))
+        attached = asyncio.create_task(session.keep(self._channel))
         try:
             try:
                 await first_of(attached, self._drain_within)
@@ -126,7 +126,3 @@ class PoolWorker:
             finally:
                 attached.cancel()
                 await asyncio.gather(attached, return_exceptions=True)
-
-
-async def first_of(*futures: asyncio.Future[Any], seconds: float | None = None) -> None:
-    await asyncio.wait(futures, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)

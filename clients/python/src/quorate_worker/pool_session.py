@@ -2,22 +2,25 @@
 
 import asyncio
 import logging
-import random
-from collections import deque
 from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from functools import partial
 
 import grpc
-from quorate.v1.pool_pb2 import DrainPoolSession, JoinPoolRequest, OpenPoolSession, RunReport
+from quorate.v1.pool_pb2 import DrainPoolSession, JoinPoolRequest, OpenPoolSession, RunOrder, RunReport
 from quorate.v1.pool_pb2_grpc import PoolsStub
-from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
+from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed, SessionOpened
 
+from . import timers
 from .attempts import FINAL_CODES, Headers
+from .channel import LeaderChannel
 from .copies import CopyTable
 from .errors import reason_of
 from .headers import of_process
-from .path import OVERDUE_SECONDS
+from .renewals import Renewals
 from .runs import ItemHandler, RunTable
-from .topology import SILENCE_SECONDS, Route
+from .topology import Route
+from .waiting import first_of, jitter
 
 log = logging.getLogger(__name__)
 # gRPC takes several turns of the event loop to read one message. A strict worker that reads this many in a second
@@ -34,18 +37,17 @@ class Outbox:
         self._window, self._orders_read, self._last_receipt = window, 0, 0
         self.changed = asyncio.Event()
         self.opened = self.ended = self._keepalive_due = False
-        # The send time of each `open` or `keep_alive` that awaits its response.
-        self.sent_at: deque[float] = deque()
-        # Set when one of them takes so long that the path needs a check.
-        self.overdue = asyncio.Event()
 
-    async def requests(self, opening: JoinPoolRequest) -> AsyncIterator[JoinPoolRequest]:
-        yield self._renewal(opening)
+    async def requests(self, opening: JoinPoolRequest, renewals: Renewals) -> AsyncIterator[JoinPoolRequest]:
+        self._schedule_keepalive()
+        yield opening
         leaving_sent = 0
         while not self.ended:
             # A report follows if there is one: two keepalives in a row tell the leader that it has all reports.
             if self.opened and self._keepalive_due:
-                yield self._renewal(JoinPoolRequest(keep_alive=KeepAlive()))
+                self._schedule_keepalive()
+                renewals.on_sent()
+                yield JoinPoolRequest(keep_alive=KeepAlive())
             if self._is_receipt_due():
                 self._last_receipt = self._orders_read
                 yield JoinPoolRequest(report=RunReport(state=RunReport.STATE_STARTED, token=self._orders_read))
@@ -70,20 +72,24 @@ class Outbox:
     def _is_receipt_due(self) -> bool:
         return 0 < self._window // 2 <= self._orders_read - self._last_receipt
 
-    def _renewal(self, request: JoinPoolRequest) -> JoinPoolRequest:
-        self.sent_at.append(self._loop.time())
+    def _schedule_keepalive(self) -> None:
         self._keepalive_due = False
         self._loop.call_later(self._interval, self._on_keepalive_due)
-        self._loop.call_later(OVERDUE_SECONDS, self._check_response, self.sent_at[-1])
-        return request
-
-    def _check_response(self, sent_at: float) -> None:
-        if self.sent_at and self.sent_at[0] <= sent_at:
-            self.overdue.set()
 
     def _on_keepalive_due(self) -> None:
         self._keepalive_due = True
         self.changed.set()
+
+
+@dataclass
+class Attachment:
+    """Opens one stream after another. A session has two only while it replaces a silent stream."""
+
+    # The task of the attachment that this one replaces.
+    older: asyncio.Task[bool] | None
+    silent: asyncio.Future[None] = field(default_factory=asyncio.Future)
+    # A newer attachment exists, so this one ends with its stream.
+    is_replaced: bool = False
 
 
 class PoolSession:
@@ -97,13 +103,14 @@ class PoolSession:
         self.drained: asyncio.Future[None] = asyncio.Future()
         self._opening = JoinPoolRequest(open=opening)
         self._ttl = opening.ttl_ms / 1000
+        # That of the last stream that has opened.
         self._outbox: Outbox | None = None
         # `drain` and `close`, which every later stream repeats.
         self._leaving: list[JoinPoolRequest] = []
         self._leader_id = 0
         self._resume_within = 0.0
-        # The send time of the last `open` or `keep_alive` that got its response.
-        self._renewed_at = 0.0
+        # The silent streams since the last timely `kept_alive`.
+        self._replacements = 0
         self._last_rejection: str | None = None
 
     @property
@@ -122,46 +129,75 @@ class PoolSession:
         self._leaving.append(JoinPoolRequest(close=CloseSession()))
         self._wake_outbox()
 
-    async def attach(self, route: Route, headers: Headers) -> None:
-        """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
-        headers = (*headers, of_process())
+    async def keep(self, channel: LeaderChannel) -> None:
+        """Returns when the session has ended."""
+        tasks: set[asyncio.Task[bool]] = set()
+        older = None
+        try:
+            while True:
+                attachment = Attachment(older)
+                newest = asyncio.create_task(channel._on_leader(partial(self._attach, attachment), self._ttl))
+                tasks.add(newest)
+                while not attachment.silent.done():
+                    await first_of(attachment.silent, *tasks)
+                    done = {task for task in tasks if task.done()}
+                    if newest in done:
+                        newest.result()
+                    if any(not task.cancelled() and task.result() for task in done):
+                        return
+                    tasks -= done
+                self._replacements += 1
+                # Two opens of a new session would fence each other.
+                if not self.is_open or older in tasks:
+                    newest.cancel()
+                else:
+                    older, attachment.is_replaced = newest, True
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _attach(self, attachment: Attachment, route: Route, headers: Headers) -> bool:
+        """Runs one stream. Returns whether the session has ended, or raises if another stream should follow."""
+        if attachment.is_replaced:
+            return False
+        headers = (*headers, of_process(), *self._headers)
+        former_id, self._leader_id = self._leader_id, route.node_id
         # Workers spread their reconnects, unless that uses up a deadline.
-        if route.node_id != self._leader_id and not self._opening.open.strict:
-            await asyncio.sleep(random.uniform(self._resume_within / 2, self._resume_within))
-        self._leader_id = route.node_id
-        loop = asyncio.get_running_loop()
+        if route.node_id != former_id and not self._opening.open.strict:
+            await asyncio.sleep(jitter(min(self._resume_within, self._ttl / timers.RESUME_MAX_DIVISOR)))
         window = 0
         if self._opening.open.strict:
             # A renewal has half of the TTL before the deadline passes.
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
             headers += (("quorate-order-window", str(window)),)
-        outbox = self._outbox = Outbox(self.runs, self._leaving, self._ttl / 6, window)
-        outbox.overdue = route.overdue
-        stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening), metadata=headers + self._headers)
+        interval = self._ttl / timers.KEEPALIVE_DIVISOR
+        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route)
+        stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
+        watching = asyncio.create_task(self._report_silence(renewals, attachment))
         try:
-            # A new session waits for the replicas' disks, and has nothing to lose.
-            async with asyncio.timeout(max(self._ttl / 3, 0 if self.is_open else SILENCE_SECONDS)) as late:
-                async for response in stream:
-                    match response.WhichOneof("kind"):
-                        case "opened":
-                            opened = response.opened
-                            self._opening.open.session_id, self._opening.open.epoch = opened.session_id, opened.epoch
-                            self._renewed(outbox.sent_at.popleft(), opened.resume_within_ms)
-                            self.runs.report_all()
-                            outbox.opened = True
-                            outbox.changed.set()
-                        case "kept_alive":
-                            self._renewed(outbox.sent_at.popleft(), response.kept_alive.resume_within_ms)
-                        case "order":
-                            self.runs.obey(response.order)
-                            outbox.on_order()
-                        # An operator's drain does not count: it can be undone.
-                        case "drained" if self._leaving and not self.drained.done():
-                            self.drained.set_result(None)
-                        case "closed" if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):
-                            return
-                    # A `kept_alive` can wait behind thousands of orders, so only silence breaks the stream.
-                    late.reschedule(max(self._renewed_at + self._ttl / 6, loop.time()) + self._ttl / 3)
+            async for response in stream:
+                renewals.on_message()
+                match response.WhichOneof("kind"):
+                    case "opened":
+                        self._switch_to(attachment, outbox, response.opened)
+                        self._renewed(renewals.on_renewed(), response.opened.resume_within_ms)
+                    case "kept_alive":
+                        sent_at = renewals.on_renewed()
+                        self._renewed(sent_at, response.kept_alive.resume_within_ms)
+                        if asyncio.get_running_loop().time() - sent_at < interval:
+                            self._replacements = 0
+                    case "order":
+                        # The entry must stay, or a delayed RUN on the replacement would start it again.
+                        if attachment.is_replaced and response.order.action == RunOrder.ACTION_FORGET:
+                            response.order.action = RunOrder.ACTION_STOP
+                        self.runs.obey(response.order)
+                        outbox.on_order()
+                    # An operator's drain does not count: it can be undone.
+                    case "drained" if self._leaving and not self.drained.done():
+                        self.drained.set_result(None)
+                    case "closed" if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):
+                        return True
         except grpc.aio.AioRpcError as error:
             if error.code() in FINAL_CODES or not reason_of(error):
                 raise
@@ -171,11 +207,36 @@ class PoolSession:
                 log.warning("cannot join the pool yet: %s", error.details())
         finally:
             stream.cancel()
+            watching.cancel()
+            renewals.close()
             outbox.end()
         raise ConnectionError("the stream ended")
 
+    def _switch_to(self, attachment: Attachment, outbox: Outbox, opened: SessionOpened) -> None:
+        # From here on, the older stream must neither obey an order nor take a report.
+        if attachment.older:
+            attachment.older.cancel()
+        if self._outbox:
+            self._outbox.end()
+        self._opening.open.session_id, self._opening.open.epoch = opened.session_id, opened.epoch
+        self._outbox, outbox.opened = outbox, True
+        self.runs.report_all()
+        outbox.changed.set()
+
+    async def _report_silence(self, renewals: Renewals, attachment: Attachment) -> None:
+        await renewals.wait_until_lost(self._silence_limit)
+        if not attachment.silent.done():
+            attachment.silent.set_result(None)
+
+    def _silence_limit(self) -> float:
+        # A new session waits for the replicas' disks, and has nothing to lose.
+        if not self.is_open:
+            return timers.OPEN_TIMEOUT
+        limit = self._ttl / timers.STREAM_SILENCE_DIVISOR
+        return jitter(min(limit * 2 ** min(self._replacements, 2), self._ttl)) if self._replacements else limit
+
     def _renewed(self, sent_at: float, resume_within_ms: int) -> None:
-        self._renewed_at, self._resume_within = sent_at, resume_within_ms / 1000
+        self._resume_within = resume_within_ms / 1000
         if self._opening.open.strict:
             self.runs.extend(sent_at + self._ttl * 2 / 3)
 

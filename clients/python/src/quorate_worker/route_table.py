@@ -12,10 +12,11 @@ from grpc import StatusCode
 from quorate.v1.pool_routes_pb2 import WatchRoutesRequest, WatchRoutesResponse
 from quorate.v1.pool_routes_pb2_grpc import PoolRoutesStub
 
+from . import timers
 from .attempts import FINAL_CODES, RETRY_SECONDS_MIN
 from .errors import Rejected, is_too_large
 from .login import Token
-from .topology import REDIAL_SECONDS_MAX, WARNING_SECONDS, Topology
+from .topology import WARNING_SECONDS, Topology
 
 log = logging.getLogger(__name__)
 # The limit doubles after each silence, because the cause may be a slow link or a busy cluster.
@@ -81,7 +82,7 @@ class RouteTable:
             if now > max(self.current_at, self._warned_at) + WARNING_SECONDS:
                 self._warned_at = now
                 log.warning("cannot update the routes of pool %s: %s", self._pool, why)
-            delay = min(max(2 * delay if now - began < 1 else 0, RETRY_SECONDS_MIN), REDIAL_SECONDS_MAX)
+            delay = min(max(2 * delay if now - began < 1 else 0, RETRY_SECONDS_MIN), timers.REDIAL)
             await asyncio.sleep(REJECTED_PAUSE_SECONDS if rejected else random.uniform(delay / 2, delay))
 
     async def _attempt(self) -> str:

@@ -178,7 +178,8 @@ class RunTable:
     def extend(self, deadline: float) -> None:
         """Sets the deadline of rule 6."""
         loop = asyncio.get_running_loop()
-        if deadline <= loop.time():
+        # The `open` of a replacement can be older than the last keepalive of the stream that it replaces.
+        if deadline <= max(loop.time(), self._deadline):
             return
         if self._expiry:
             self._expiry.cancel()

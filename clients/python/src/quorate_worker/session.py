@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import logging
 import random
-from collections import deque
 from collections.abc import AsyncIterator, Mapping
 
 from quorate.v1.assignment_pb2 import DrainWorker, TakeWork, ViewSeen, WorkKind
@@ -20,12 +19,15 @@ from quorate.v1.session_pb2 import (
 from quorate.v1.session_pb2_grpc import SessionsStub
 from quorate.v1.worker_health_pb2 import ReportProgressRequest
 
+from . import timers
 from .assignments import REPORTS_PER_MESSAGE, AssignmentTable, Handler
 from .attempts import Headers
 from .coordinator import Coordinator
 from .errors import Rejected
 from .headers import of_process
+from .renewals import Renewals
 from .topology import Route
+from .waiting import until
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +51,7 @@ class Session:
         while True:
             progress = asyncio.create_task(self._report_progress())
             try:
-                await self._coordinator._on_leader(self._attach)
+                await self._coordinator._on_leader(self._attach, self._ttl)
             except Rejected as error:
                 if error.reason not in ("SESSION_FENCED", "SESSION_NOT_FOUND"):
                     raise
@@ -74,7 +76,8 @@ class Session:
     async def _attach(self, leader: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
         if self._attached_to not in (None, leader.node_id):
-            await asyncio.sleep(random.uniform(min(0.05, self._resume_within / 2), self._resume_within))
+            within = min(self._resume_within, self._ttl / timers.RESUME_MAX_DIVISOR)
+            await asyncio.sleep(random.uniform(min(0.05, within / 2), within))
         self._attached_to = leader.node_id
         outbox = self._outbox = asyncio.Queue()
         opening = OpenSession(
@@ -86,33 +89,37 @@ class Session:
             takes_work=TakeWork(revision=0) if self._handlers else None,
         )
 
-        overdue: deque[asyncio.TimerHandle] = deque()
+        renewals = Renewals(leader)
 
         async def requests() -> AsyncIterator[AttachRequest]:
             yield AttachRequest(open=opening)
             while request := await outbox.get():
                 if request.HasField("keep_alive"):
-                    overdue.append(leader.expect_response())
+                    renewals.on_sent()
                 yield request
 
         stream = SessionsStub(leader.channel).Attach(requests(), metadata=(*headers, of_process()))
         sender: asyncio.Task[None] | None = None
         try:
-            async with asyncio.timeout(self._ttl) as silence:
+            async with until(lambda: renewals.wait_until_lost(self._silence_limit)):
                 async for response in stream:
-                    silence.reschedule(asyncio.get_running_loop().time() + self._ttl)
+                    renewals.on_message()
                     if response.closed.why in (SessionClosed.WHY_FENCED, SessionClosed.WHY_CLOSED):
                         return
-                    if response.HasField("kept_alive") and overdue:
-                        overdue.popleft().cancel()
+                    if response.WhichOneof("kind") in ("opened", "kept_alive"):
+                        renewals.on_renewed()
                     self._handle(response)
                     sender = sender or asyncio.create_task(self._send_reports_and_keepalives())
         finally:
             stream.cancel()
+            renewals.close()
             outbox.put_nowait(None)
             if sender:
                 sender.cancel()
         raise ConnectionError("the stream ended")
+
+    def _silence_limit(self) -> float:
+        return self._ttl if self._table.session_id else timers.OPEN_TIMEOUT
 
     def _handle(self, response: AttachResponse) -> None:
         match response.WhichOneof("kind"):

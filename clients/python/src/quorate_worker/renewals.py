@@ -1,0 +1,61 @@
+"""Tracks the responses that are due on a session's stream."""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+
+from . import timers
+from .topology import Route
+from .waiting import sleep_patiently
+
+
+class Renewals:
+    """Create it just before `open` is sent."""
+
+    def __init__(self, route: Route) -> None:
+        self._route, self._loop = route, asyncio.get_running_loop()
+        # The loop's time of each `open` or `keep_alive` that awaits its response.
+        self._sent_at: deque[float] = deque()
+        self._late = asyncio.Event()
+        self.on_sent()
+
+    def on_sent(self) -> None:
+        if not self._sent_at:
+            self._quiet_since = time.monotonic()
+            self._overdue = self._loop.call_later(timers.PROBE_AFTER, self._on_overdue)
+        self._sent_at.append(self._loop.time())
+
+    def on_message(self) -> None:
+        """A `kept_alive` can wait behind thousands of orders, so every message counts."""
+        self._route.connection.on_message()
+        self._quiet_since = time.monotonic()
+
+    def on_renewed(self) -> float:
+        """Returns when the request was sent."""
+        self._overdue.cancel()
+        if len(self._sent_at) > 1:
+            self._overdue = self._loop.call_later(timers.PROBE_AFTER, self._on_overdue)
+        return self._sent_at.popleft()
+
+    def close(self) -> None:
+        self._overdue.cancel()
+
+    async def wait_until_lost(self, limit: Callable[[], float]) -> None:
+        """Returns when the stream has been silent for `limit` seconds although its connection has not."""
+        while True:
+            await self._late.wait()
+            while self._sent_at:
+                since = self._quiet_since
+                await sleep_patiently(since + limit() - time.monotonic())
+                if self._quiet_since > since:
+                    continue
+                if self._route.connection.heard_at > since:
+                    return
+                self._quiet_since = time.monotonic()
+                self._route.overdue.set()
+            self._late.clear()
+
+    def _on_overdue(self) -> None:
+        self._route.overdue.set()
+        self._late.set()
