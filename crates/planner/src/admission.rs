@@ -1,6 +1,6 @@
 //! How far a worker is trusted. That limits what it takes from others, but only ranks it for work without an owner.
 
-use quorate_coordinator::{Fault, WorkItemId, WorkKind, WorkState, WorkerHealth, backoff_end};
+use quorate_coordinator::{Fault, WorkItemId, WorkKind, WorkState, backoff_end};
 use quorate_types::LogTime;
 
 use crate::workers::LiveWorker;
@@ -17,16 +17,6 @@ impl LiveWorker {
     /// Whether an item would be out of service behind loads that no budget covers.
     pub(crate) fn has_queue(&self, kind: WorkKind) -> bool {
         kind == WorkKind::DataChannel && self.pending() >= self.arriving + SHORT_QUEUE
-    }
-
-    /// Whether a failure on this worker is likely or costly.
-    pub(crate) fn is_last_resort(&self, kind: WorkKind) -> bool {
-        self.doubted_until.is_some()
-            || self.faults_in(kind).is_some_and(|faults| {
-                faults.health() >= WorkerHealth::Suspect
-                    || faults.fault != Fault::Failed
-                    || faults.crashes > 1
-            })
     }
 
     /// Whether the worker is a last resort for a worse reason than restarts.

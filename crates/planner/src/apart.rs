@@ -58,6 +58,13 @@ pub(crate) fn choose_worker(
             && !is_starting
             && group_size(worker) < size_max(worker, loads).min(others_max)
     };
+    // A worker that may be a crashed one under a new name inherits the item's last failure on a worker that has left.
+    let has_left = |name: &str| live.iter().all(|other| other.profile.name != name);
+    let inherited = item
+        .failed_on
+        .iter()
+        .rfind(|failure| has_left(&failure.worker))
+        .map(|failure| failure.last_at);
     let best = candidates
         .into_iter()
         .filter(|index| has_room(&live[*index]))
@@ -67,7 +74,7 @@ pub(crate) fn choose_worker(
                 !loads_others(worker),
                 worker.cannot_load(kind),
                 group_size(worker),
-                last_failed(worker, item, live),
+                worker.last_failed(item).max(worker.doubted_until.and(inherited)),
             )
         });
     let Some(index) = best else {
@@ -83,16 +90,6 @@ pub(crate) fn choose_worker(
         group.size_max = group.size_max.min(size_max(&live[index], loads));
     }
     Choice::Worker(index)
-}
-
-/// A worker that may be a crashed one under a new name inherits the item's last failure on a worker that has left.
-fn last_failed(worker: &LiveWorker, item: &WorkState, live: &[LiveWorker]) -> Option<LogTime> {
-    let has_left = |name: &str| live.iter().all(|other| other.profile.name != name);
-    let inherited = worker.doubted_until.and_then(|_| {
-        let failure = item.failed_on.iter().rfind(|failure| has_left(&failure.worker))?;
-        Some(failure.last_at)
-    });
-    worker.last_failed(item).max(inherited)
 }
 
 /// A worker that has only crashed may be a victim of these items. A build can afford to wait for a better one.

@@ -49,17 +49,29 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     }
     let ranges = KINDS.into_iter().filter_map(|kind| {
         let (least, most) = context.workers.utilization_range(kind)?;
-        let may_improve = kind.is_channel() || is_unbalanced(most, least);
+        let may_improve = may_spread(state, kind) || is_unbalanced(most, least);
         (may_improve && context.has_budget(kind) && !context.placed_kinds.contains(&kind))
             .then_some((kind, (least, most)))
     });
     let ranges: UtilizationRanges = ranges.collect();
+    let revision = Some(context.image.revision());
     if !state.backoff.should_search(context.now, &ranges) {
+        if let Some(at) = state
+            .backoff
+            .ends_at
+            .filter(|_| state.search.valid_at != revision)
+        {
+            context.run_again_at(at);
+        }
         return;
     }
     if context.now < state.search.continues_at {
         return context.run_again_at(state.search.continues_at);
     }
+    if state.search.scans.is_empty() {
+        state.search.valid_at = revision;
+    }
+    context.poll();
     let (moves_before, mut is_complete) = (context.moves.len(), true);
     for kind in ranges.keys() {
         is_complete &= balance_kind(context, state, *kind);
@@ -73,6 +85,11 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
         state.search.continues_at = LogTime(context.now.0.saturating_add(PAUSE_MS));
         context.run_again_at(state.search.continues_at);
     }
+}
+
+/// Whether a move can be of use even between workers with the same load.
+fn may_spread(state: &PlannerState, kind: WorkKind) -> bool {
+    kind.is_channel() && !state.is_pool
 }
 
 fn hash_targets(context: &Context<'_>) -> u64 {
@@ -143,18 +160,21 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
         let (worker, group) = (&context.workers.live[index], context.group(index));
         let utilization = worker.utilization(kind);
         if worker.admits_move(kind, context.now) {
-            least_in_group.entry(group).or_insert(utilization);
+            let with_item = worker.utilization_with(kind, 1);
+            let (_, least_with_item) = least_in_group.entry(group).or_insert((utilization, with_item));
+            *least_with_item = with_item.min(*least_with_item);
         }
+        // No item is worth reading if even the lightest would only make another worker as full.
         let is_heavy = least_in_group
             .get(group)
-            .is_some_and(|least| is_unbalanced(utilization, *least));
+            .is_some_and(|(least, with_item)| is_unbalanced(utilization, *least) && *with_item < utilization);
         let scan = state
             .search
             .scans
             .get(&(kind, worker.id))
             .copied()
             .unwrap_or_default();
-        if !scan.is_done && worker.count(kind) > 1 && (is_heavy || kind.is_channel()) {
+        if !scan.is_done && worker.count(kind) > 1 && (is_heavy || may_spread(state, kind)) {
             sources.push((scan.visits, Reverse(utilization), index, is_heavy));
         }
     }
@@ -227,7 +247,11 @@ fn move_batch(context: &mut Context<'_>, state: &mut PlannerState, from: usize, 
         if !context.has_budget(work.kind()) || (left == 1 && work.kind().is_exclusive()) {
             return;
         }
-        if work_state.stays_until > context.now || next_copy_at(work, &work_state) > context.now {
+        let must_stay = work_state.stays_until.max(next_copy_at(work, &work_state)) > context.now;
+        if must_stay || !work_state.failed_on.is_empty() {
+            state.search.valid_at = None;
+        }
+        if must_stay {
             continue;
         }
         if context.workers.live[from].is_on_trial_with(work) {

@@ -14,6 +14,8 @@ use crate::replica_split::{Candidate, split_workers};
 use crate::state::{InFlightMove, PlannerState};
 use crate::workers::{LiveWorker, Workers};
 
+const POLL_INTERVAL_MS: u64 = 500;
+
 /// The state that the planner's rules share during one run. Workers are named by their index in `workers.live`.
 /// A replica here is a query replica: one served copy of a loaded collection.
 pub(crate) struct Context<'a> {
@@ -103,6 +105,11 @@ impl<'a> Context<'a> {
 
     pub(crate) fn run_again_at(&mut self, time: LogTime) {
         self.next_run_at = Some(self.next_run_at.map_or(time, |next| next.min(time)));
+    }
+
+    /// Asks for another run soon.
+    pub(crate) fn poll(&mut self) {
+        self.run_again_at(LogTime(self.now.0.saturating_add(POLL_INTERVAL_MS)));
     }
 
     pub(crate) fn can_add_move(&mut self) -> bool {

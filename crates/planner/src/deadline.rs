@@ -1,6 +1,6 @@
 //! How long a worker may be silent about an assignment: short if the item has a better place, and long if not.
 
-use quorate_coordinator::{Assignment, Fault, WorkKind, WorkState, WorkerId};
+use quorate_coordinator::{Assignment, Fault, WorkKind, WorkState, WorkerId, WorkerKind};
 use quorate_types::LogTime;
 
 use crate::context::{Context, ReplicaSplit};
@@ -35,7 +35,8 @@ pub(crate) fn deadline_ms(
     index: usize,
     pending: &[Assignment],
 ) -> u64 {
-    let usual_ms = usual_ms(context, &context.workers.live[index]);
+    let worker = &context.workers.live[index];
+    let usual_ms = worker.slowest_ms().max(median_slowest_ms(context, worker.kind));
     let (mut size_ms, mut longest_ms) = (0_u64, None);
     for run in pending.iter().take(CONCURRENT_ITEMS) {
         let Some(item) = context.image.work_state(run.work) else {
@@ -138,7 +139,7 @@ impl Attempt<'_> {
         let hangs = faults
             .filter(|faults| faults.fault == Fault::Hung)
             .map_or(0, |faults| faults.rounds);
-        let slowest_ms = self.worker.progress.map_or(0, |progress| progress.slowest_ms);
+        let slowest_ms = self.worker.slowest_ms();
         let needed = doubled(self.timeouts().max(hangs)).max(slowest_ms / self.base_ms * SLOWNESS_MARGIN);
         match self.reported {
             Some(_) => needed.min(REPORTING_MOVE_FACTOR_MAX),
@@ -235,16 +236,11 @@ fn is_working_peer(peer: &LiveWorker, worker: &LiveWorker, now: LogTime) -> bool
         && stalled_ms(peer, now) <= (stalled_ms(worker, now) / 2).max(5_000)
 }
 
-/// How long a success has recently taken on this worker or on its median peer, whichever is longer.
-pub(crate) fn usual_ms(context: &Context<'_>, worker: &LiveWorker) -> u64 {
-    let slowest_ms = |worker: &LiveWorker| worker.progress.map_or(0, |progress| progress.slowest_ms);
-    let peers = context
-        .workers
-        .live
-        .iter()
-        .filter(|peer| peer.kind == worker.kind);
-    let mut times: Vec<_> = peers.map(slowest_ms).filter(|ms| *ms > 0).collect();
+/// How long a success has recently taken on the median worker.
+pub(crate) fn median_slowest_ms(context: &Context<'_>, kind: WorkerKind) -> u64 {
+    let peers = context.workers.live.iter().filter(|peer| peer.kind == kind);
+    let mut times: Vec<_> = peers.map(LiveWorker::slowest_ms).filter(|ms| *ms > 0).collect();
     times.sort_unstable();
     let median = times.get(times.len().saturating_sub(1) / 2).copied();
-    median.unwrap_or(0).max(slowest_ms(worker))
+    median.unwrap_or(0)
 }

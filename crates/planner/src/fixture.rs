@@ -37,7 +37,11 @@ impl TestCluster {
             next_index: 0,
             now_ms: 1_000,
             state: PlannerState::default(),
-            limits: Limits::default(),
+            // These tests advance the clock in long steps.
+            limits: Limits {
+                run_gap_max_ms: u64::MAX,
+                ..Limits::default()
+            },
             worker_ids: BTreeMap::new(),
             row_bytes: 0,
         };

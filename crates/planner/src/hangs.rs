@@ -92,7 +92,8 @@ fn check(
     let since = hangs
         .map(|faults| faults.failed_at)
         .fold(started_at, LogTime::max);
-    if stalled_ms(&worker, now).min(now.0.saturating_sub(since.0))
+    let stalled_ms = state.pauses.counted_ms(stalled_ms(&worker, now), now);
+    if stalled_ms.min(state.pauses.counted_ms(now.0.saturating_sub(since.0), now))
         < deadline_ms(context, state, index, &overdue)
     {
         let short_since = state.short_since.get(&worker.id).copied();
@@ -105,11 +106,7 @@ fn check(
                     return silent_ms >= image.policy(run.work.kind()).load_deadline_ms;
                 }
                 // On a worker that has hung before, no item waits for the longer deadline of another.
-                let stalled_ms = if worker.keeps_failing() {
-                    stalled_ms(&worker, now)
-                } else {
-                    0
-                };
+                let stalled_ms = if worker.keeps_failing() { stalled_ms } else { 0 };
                 stalled_ms.clamp(silent_ms / STRAGGLER_FACTOR, silent_ms)
                     >= deadline_ms(context, state, index, &[*run])
             })
@@ -180,7 +177,11 @@ fn fence(
     let assignment = context.image.assignment(worker.id, work)?;
     let waited_ms = state.silent_ms(worker.id, &assignment, since, context.now);
     let waited_ms = waited_ms
-        .min(stalled_ms(worker, context.now))
+        .min(
+            state
+                .pauses
+                .counted_ms(stalled_ms(worker, context.now), context.now),
+        )
         .max(waited_ms / STRAGGLER_FACTOR);
     if waited_ms < deadline_ms(context, state, index, &[assignment]) {
         return None;

@@ -7,7 +7,8 @@ pub struct Limits {
     pub moves_per_command: usize,
     /// The maximum number of moves in one plan.
     pub moves_per_plan: usize,
-    /// The maximum number of commands in one plan that reclaim the assignments of lost workers.
+    /// The maximum number of commands in one plan that reclaim the assignments of lost workers. Together they
+    /// reclaim about `moves_per_plan` at most.
     pub reclaims_per_plan: usize,
     /// The maximum number of background job steps in one plan.
     pub job_steps_per_plan: usize,
@@ -21,6 +22,8 @@ pub struct Limits {
     pub moves_per_worker: usize,
     /// How many assignments of one worker the balancer examines before it tries the next worker.
     pub balance_scan_max: usize,
+    /// A longer gap between two runs is a pause of the leader, in which the deadlines of workers do not run.
+    pub run_gap_max_ms: u64,
     /// Whether dropped segments and indexes may be purged by their age. False while that may be due to a wrong clock.
     pub may_purge: bool,
 }
@@ -30,13 +33,14 @@ impl Default for Limits {
         Self {
             moves_per_command: 512,
             moves_per_plan: 2_048,
-            reclaims_per_plan: 4,
+            reclaims_per_plan: 128,
             job_steps_per_plan: 8,
             unassigned_scan_max: 16_384,
             splits_per_plan: 512,
             moves_in_flight: 256,
             moves_per_worker: 16,
             balance_scan_max: 256,
+            run_gap_max_ms: 1_000,
             may_purge: true,
         }
     }

@@ -14,19 +14,22 @@ const SEGMENT_SCAN_INTERVAL_MS: u64 = 1_000;
 const PURGE_WAIT_STEP_MS: u64 = 60_000;
 
 pub(crate) fn reclaim_from_lost_workers(context: &mut Context<'_>) -> Vec<CoordinatorCommand> {
-    let commands = |&(worker, remaining): &(_, u64)| {
-        let commands = remaining.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;
-        std::iter::repeat_n(WorkCommand::Reclaim { worker }, commands)
-    };
-    let mut reclaims = context.workers.lost.iter().flat_map(commands);
-    let batch = reclaims
-        .by_ref()
-        .take(context.limits.reclaims_per_plan)
-        .map(CoordinatorCommand::Work)
-        .collect();
-    let has_more = reclaims.next().is_some();
-    context.must_run_again |= has_more;
-    batch
+    let (mut commands, mut reclaimed) = (Vec::new(), 0);
+    for &(worker, mut remaining) in &context.workers.lost {
+        while remaining > 0 {
+            if commands.len() >= context.limits.reclaims_per_plan
+                || reclaimed >= context.limits.moves_per_plan
+            {
+                context.must_run_again = true;
+                return commands;
+            }
+            let batch = remaining.min(RECLAIMED_PER_COMMAND_MAX as u64);
+            remaining -= batch;
+            reclaimed += batch as usize;
+            commands.push(CoordinatorCommand::Work(WorkCommand::Reclaim { worker }));
+        }
+    }
+    commands
 }
 
 /// Has the state machine forget failures once a run has lasted.
@@ -57,6 +60,11 @@ pub(crate) fn advance_jobs(context: &mut Context<'_>) -> Vec<CoordinatorCommand>
 /// Seals segments that are old, idle or have no rows allocated, and purges those that were dropped long ago.
 pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CoordinatorCommand> {
     let (image, now) = (context.image, context.now);
+    let ever = LogTime(u64::MAX);
+    if image.segments_to_seal(ever).next().is_none() && !image.has_segments_to_purge(ever) {
+        state.purge_waits_since = None;
+        return Vec::new();
+    }
     if now < state.segment_scan_at {
         context.run_again_at(state.segment_scan_at);
         return Vec::new();

@@ -12,7 +12,7 @@ use crate::state::PlannerState;
 
 const COLLECTIONS_PER_RUN: usize = 32;
 const INTERVAL_MS: u64 = 100;
-/// The pause between two cycles. The rules that wait for a worker's deadline or retry also rely on this timer.
+/// The pause between two cycles.
 const CYCLE_PAUSE_MS: u64 = 500;
 
 /// Why a worker should stop serving a replica.
@@ -84,7 +84,9 @@ fn scan(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CollectionId
         state.replica_scan_cursor = cursor;
         state.replica_scan_at = LogTime(context.now.0.saturating_add(pause_ms));
     }
-    context.run_again_at(state.replica_scan_at);
+    if context.image.loads_after(CollectionId(0)).next().is_some() {
+        context.run_again_at(state.replica_scan_at);
+    }
     loads.retain(|load| load.replicas.len() > 1 || context.has_several_groups());
     loads.iter().map(|load| load.collection).collect()
 }

@@ -70,6 +70,10 @@ impl Probes {
         matches!(self.sessions.get(&session), Some(Probe::Sent { first_at, .. }) if now.0 >= first_at.0 + TIMEOUT_MS)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+    }
+
     pub(crate) fn take_unsent(&mut self) -> Vec<LeaseId> {
         Vec::from_iter(std::mem::take(&mut self.to_send))
     }

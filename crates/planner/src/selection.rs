@@ -94,11 +94,8 @@ impl Context<'_> {
         let channel_workers = self.channel_workers(work).to_vec();
         self.workers.sort_by_load(kind);
         let live = &self.workers.live;
-        let eligible = || {
-            self.workers
-                .by_load(kind)
-                .filter(|index| self.why_ineligible(*index, work, &split).is_none())
-        };
+        let is_eligible = |index: &usize| self.why_ineligible(*index, work, &split).is_none();
+        let eligible = || self.workers.by_load(kind).filter(is_eligible);
         let has_slot = |index: &usize| live[*index].has_free_slot(kind);
         if state.failures > 0 && state.failed_on.is_empty() {
             return eligible()
@@ -133,8 +130,9 @@ impl Context<'_> {
         let tries_all = errors >= FAILURES_BEFORE_LAST_RESORT;
         let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state);
         let mut best = None;
+        let candidates = self.workers.by_preference(kind).filter(is_eligible);
         // A task frees its slot, so a better worker is worth the wait.
-        for index in eligible().filter(|index| kind.is_task() || has_slot(index)) {
+        for index in candidates.filter(|index| kind.is_task() || has_slot(index)) {
             let worker = &live[index];
             // Another hang costs a whole deadline, so a sick worker, which may have been repaired, is no worse.
             let has_hung = worker.has_timed_out(state) && worker.faults_in(kind).is_some();
@@ -150,14 +148,27 @@ impl Context<'_> {
                 !has_slot(&index),
                 channel_workers.contains(&index),
             );
-            if best.is_none_or(|(least, _)| cost < least) {
-                best = Some((cost, index));
-                if cost == Default::default() {
-                    break;
-                }
+            let rank = (cost, worker.utilization(kind), index);
+            if best.is_none_or(|least| rank < least) {
+                best = Some(rank);
+            }
+            // No later candidate can cost less than this.
+            let only_last_resorts = worker.is_last_resort(kind);
+            if cost
+                == (
+                    only_last_resorts && !tries_all,
+                    false,
+                    false,
+                    None,
+                    only_last_resorts,
+                    false,
+                    false,
+                )
+            {
+                break;
             }
         }
-        best.map(|(_, index)| index)
+        best.map(|(_, _, index)| index)
             .filter(|index| has_slot(index) && !is_busy(*index))
     }
 

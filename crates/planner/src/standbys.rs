@@ -2,8 +2,10 @@
 //!
 //! Each item ranks the workers by rendezvous hashing. That spreads one owner's standbys over all the others without
 //! counting them, and a new leader finds the same places. A misplaced standby stays until its replacement is ready.
+//!
+//! In a large pool, an item ranks only its neighbours on a hash ring, unless another worker could be a safer place.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_coordinator::{
     CoordinatorCommand, CopyAction, CopyChange, Fault, POOL_KIND, WorkCommand, WorkItemId, WorkState,
@@ -13,15 +15,20 @@ use quorate_types::LogTime;
 
 use crate::containment::{is_tied, next_copy_at, survivors_take_copies_at};
 use crate::context::Context;
-use crate::deadline::{PATIENT_FACTOR, usual_ms};
+use crate::deadline::{PATIENT_FACTOR, median_slowest_ms};
 use crate::hash::hash;
+use crate::pauses::Pauses;
 use crate::state::PlannerState;
 use crate::takeover;
 
-/// One run reads at most so many items, and ranks about so many pairs of an item and a worker.
+/// One run reads so many items. It reads all workers anyway, so while it changes fewer copies than this, it goes on
+/// to `ITEMS_PER_WORKER` items for each worker.
 const ITEMS_PER_RUN: usize = 256;
-const PAIRS_PER_RUN: usize = 16_384;
-/// Passes are this far apart, plus 1 ms for every ten items. Without a change, they are a minute apart.
+const ITEMS_PER_WORKER: usize = 4;
+/// More neighbours spread the copies more evenly, and cost more for each item.
+const NEIGHBOURS: usize = 64;
+/// Passes are this far apart, plus 1 ms for every ten items. After a change that leaves the workers as they
+/// were, they are a minute apart.
 const PASS_INTERVAL_MS: u64 = 100;
 const IDLE_INTERVAL_MS: u64 = 60_000;
 /// A worker gets no standby while it loads this many items, or an eighth of its own, because runs queue behind them.
@@ -32,10 +39,12 @@ const ITEM_FAILURES_MAX: u32 = 2;
 const AVOIDED_MS: u64 = 600_000;
 /// A worker that keeps crashing gets its full share of standbys once it has been up for this long.
 const STEADY_MS: u64 = 15_000;
+const NEVER: LogTime = LogTime(u64::MAX);
 
 /// A worker that can keep copies.
 #[derive(Hash)]
 struct Host {
+    id: WorkerId,
     name: u64,
     zone: u64,
     capacity: u64,
@@ -50,9 +59,25 @@ struct Host {
     deadline_ms: u64,
 }
 
+/// What speaks against a host for one item's standby, the worst first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Risk {
+    /// The host's position among those on which the item's copies have failed.
+    failure: Option<usize>,
+    cannot_load: bool,
+    shares_owner_zone: bool,
+    shares_standby_zone: bool,
+    is_survivor: bool,
+    is_unsteady: bool,
+}
+
 struct Pass<'a> {
     context: &'a Context<'a>,
-    hosts: BTreeMap<WorkerId, Host>,
+    /// The ring: in the order of their names' hashes.
+    hosts: Vec<Host>,
+    positions: BTreeMap<WorkerId, usize>,
+    zones: BTreeSet<u64>,
+    last_opened_at: LogTime,
     standbys: usize,
     due_at: LogTime,
     changes: Vec<CopyChange>,
@@ -101,23 +126,31 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
                 .map(|worker| worker.progress.map(|own| own.advanced_at)),
         );
         let inputs = hash((&hosts, standbys, outcomes, image.next_review_at()));
+        let revision = Some(image.revision());
+        if revision != scan.revision {
+            scan.due_at = scan.due_at.min(after(scan.began_at, IDLE_INTERVAL_MS));
+        }
         if inputs == scan.inputs && now < scan.due_at {
-            context.run_again_at(scan.due_at);
+            if scan.due_at != NEVER {
+                context.run_again_at(scan.due_at);
+            }
             return None;
         }
-        (scan.began_at, scan.inputs, scan.due_at) = (now, inputs, after(now, IDLE_INTERVAL_MS));
+        (scan.began_at, scan.inputs, scan.revision, scan.due_at) = (now, inputs, revision, NEVER);
     }
-    let batch = (PAIRS_PER_RUN / hosts.len().max(1)).clamp(1, ITEMS_PER_RUN);
     let mut pass = Pass {
         context,
+        positions: hosts.iter().map(|host| host.id).zip(0..).collect(),
+        zones: hosts.iter().map(|host| host.zone).collect(),
+        last_opened_at: hosts.iter().map(|host| host.opened_at).max().unwrap_or_default(),
         hosts,
         standbys,
         due_at: scan.due_at,
         changes: Vec::new(),
     };
     let mut replacements = Vec::new();
-    for (read, (work, mut item)) in (1..=batch).zip(image.work_items_after(POOL_KIND, scan.after.take())) {
-        pass.remove_unusable(work, &mut item);
+    for (read, (work, mut item)) in (1..).zip(image.work_items_after(POOL_KIND, scan.after.take())) {
+        pass.remove_unusable(work, &mut item, &state.pauses);
         if takeover::deadline(context, state, work, &item).is_some_and(|at| pass.has_reached(at)) {
             replacements.extend(takeover::give_way(context, state, work, &item));
             pass.due_at = now;
@@ -125,7 +158,11 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
         if !item.is_moving() && !state.active_moves.contains_key(&work) {
             pass.place(work, &item);
         }
-        state.copies.after = (read == batch).then_some(work);
+        let has_full_command = pass.changes.len() + replacements.len() >= ITEMS_PER_RUN;
+        if read >= ITEMS_PER_RUN && (has_full_command || read >= ITEMS_PER_WORKER * pass.hosts.len()) {
+            state.copies.after = Some(work);
+            break;
+        }
     }
     let Pass { due_at, changes, .. } = pass;
     if !replacements.is_empty() {
@@ -136,12 +173,15 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
     let scan = &mut state.copies;
     // The next pass confirms the changes, because their command may be lost.
     scan.due_at = if changes.is_empty() { due_at } else { now };
+    // The state may have changed during the pass.
+    context.poll();
     context.run_again_at(scan.due_at.max(after(now, PASS_INTERVAL_MS)));
     context.must_run_again |= scan.after.is_some();
     (!changes.is_empty()).then_some(CoordinatorCommand::Work(WorkCommand::ChangeCopies { changes }))
 }
 
-fn hosts(context: &Context<'_>, state: &PlannerState) -> BTreeMap<WorkerId, Host> {
+fn hosts(context: &Context<'_>, state: &PlannerState) -> Vec<Host> {
+    let median_ms = median_slowest_ms(context, POOL_KIND.worker_kind());
     let base_ms = context.image.policy(POOL_KIND).load_deadline_ms;
     let willing = context
         .workers
@@ -155,7 +195,7 @@ fn hosts(context: &Context<'_>, state: &PlannerState) -> BTreeMap<WorkerId, Host
             state.copies.advanced_at.get(&worker.id),
         );
         let usual_ms = if stored.preparing > 0 {
-            usual_ms(context, worker)
+            worker.slowest_ms().max(median_ms)
         } else {
             0
         };
@@ -163,7 +203,8 @@ fn hosts(context: &Context<'_>, state: &PlannerState) -> BTreeMap<WorkerId, Host
         let has_only_crashed = worker
             .faults_in(POOL_KIND)
             .is_none_or(|faults| faults.fault == Fault::Crashed);
-        let host = Host {
+        Some(Host {
+            id: worker.id,
             name: hash(&worker.profile.name),
             zone: hash(&worker.profile.zone),
             capacity: worker.profile.capacity(POOL_KIND),
@@ -181,15 +222,21 @@ fn hosts(context: &Context<'_>, state: &PlannerState) -> BTreeMap<WorkerId, Host
                 .saturating_mul(3)
                 .max(base_ms << rounds.min(2))
                 .min(base_ms * PATIENT_FACTOR),
-        };
-        Some((worker.id, host))
+        })
     });
-    hosts.collect()
+    let mut ring = Vec::from_iter(hosts);
+    ring.sort_by_key(|host| host.name);
+    ring
 }
 
 impl Pass<'_> {
+    fn host(&self, id: WorkerId) -> Option<&Host> {
+        Some(&self.hosts[*self.positions.get(&id)?])
+    }
+
     fn change(&mut self, work: WorkItemId, worker: WorkerId, action: CopyAction) {
-        if let Some(host) = self.hosts.get_mut(&worker) {
+        if let Some(position) = self.positions.get(&worker) {
+            let host = &mut self.hosts[*position];
             let is_new = action == CopyAction::Add;
             host.room += if is_new { -1 } else { 1 };
             host.free_loads -= u64::from(is_new);
@@ -205,7 +252,7 @@ impl Pass<'_> {
         time <= self.context.now
     }
 
-    fn remove_unusable(&mut self, work: WorkItemId, item: &mut WorkState) {
+    fn remove_unusable(&mut self, work: WorkItemId, item: &mut WorkState, pauses: &Pauses) {
         let failures = item.copy_failures.as_ref().map_or(0, |failures| failures.count);
         item.copies.retain(|copy| {
             let may_return = || {
@@ -213,12 +260,12 @@ impl Pass<'_> {
                 worker.is_some_and(|worker| worker.disconnected && worker.session.is_some())
             };
             let is_live = self.context.workers.index_of(copy.worker).is_some();
-            let action = match self.hosts.get(&copy.worker) {
+            let action = match self.host(copy.worker) {
                 None if may_return() => return true,
                 // The owner is already stopping for this copy, so it takes over even on a draining worker.
                 None if copy.ready && item.next == Some(copy.worker) && is_live => return true,
                 Some(host) if host.room >= 0 || item.next == Some(copy.worker) || item.holder.is_none() => {
-                    let end = after(
+                    let end = pauses.deadline(
                         copy.ordered_at.max(host.advanced_at),
                         host.deadline_ms << failures.min(6),
                     );
@@ -241,7 +288,7 @@ impl Pass<'_> {
         let is_settled = item
             .copies
             .iter()
-            .all(|copy| self.hosts.contains_key(&copy.worker));
+            .all(|copy| self.positions.contains_key(&copy.worker));
         let run = image.assignment(owner.id, work)?;
         // Only an item that runs is known not to harm the workers that load it.
         if !is_settled || run.is_pending(owner.profile.epoch) {
@@ -266,7 +313,7 @@ impl Pass<'_> {
         }
         let missing = wanted.into_iter().filter(|id| item.copy_on(*id).is_none());
         for id in missing.take((self.standbys + 1).saturating_sub(item.copies.len())) {
-            if self.hosts[&id].free_loads > 0 {
+            if self.host(id)?.free_loads > 0 {
                 self.change(work, id, CopyAction::Add);
             }
         }
@@ -276,42 +323,79 @@ impl Pass<'_> {
     /// The best workers for an item's standbys: those that work, then those in a zone that does not have it yet,
     /// then those that have started since its crashes began.
     fn choose(
-        &self,
+        &mut self,
         work: WorkItemId,
         item: &WorkState,
         owner_zone: u64,
         spares_survivors: bool,
     ) -> Vec<WorkerId> {
         let failures = item.copy_failures.as_ref();
-        let failures = failures.filter(|failures| self.context.now < after(failures.retry_at, AVOIDED_MS));
+        let failures = failures.filter(|failures| !self.has_reached(after(failures.retry_at, AVOIDED_MS)));
         let is_tied = is_tied(self.context, item);
         let crashes = item.crashes.as_ref().filter(|_| !is_tied);
         let is_survivor = |host: &Host| crashes.is_some_and(|crashes| crashes.is_survivor(host.opened_at));
         // Tied items draw again after each crash, or those with the same ranking would stay together.
         let round = if is_tied { u64::from(item.run_crashes()) } else { 0 };
-        let mut chosen: Vec<WorkerId> = Vec::new();
+        let all_are_survivors = crashes.is_some_and(|crashes| crashes.is_survivor(self.last_opened_at));
+        // If no host takes a new copy, the search can end once it has found those that have one.
+        let candidates_max = if spares_survivors && all_are_survivors {
+            item.copies.len()
+        } else {
+            usize::MAX
+        };
+        let point = hash(work.collection().0);
+        let (behind, ahead) = self
+            .hosts
+            .split_at(self.hosts.partition_point(|host| host.name < point));
+        let mut chosen: Vec<&Host> = Vec::new();
         for _ in 0..self.standbys {
-            let candidates = self.hosts.iter().filter(|(id, host)| {
+            let candidates = ahead.iter().chain(behind).enumerate().filter(|(_, host)| {
                 let takes_new = host.room > 0 && !(spares_survivors && is_survivor(host));
-                item.holder != Some(**id)
-                    && !chosen.contains(id)
-                    && (takes_new || item.copy_on(**id).is_some())
+                item.holder != Some(host.id)
+                    && chosen.iter().all(|other| other.id != host.id)
+                    && (takes_new || item.copy_on(host.id).is_some())
             });
-            let best = candidates.min_by_key(|(id, host)| {
+            // No host can have less risk than this.
+            let least_risk = Risk {
+                shares_owner_zone: self.zones.iter().all(|zone| *zone == owner_zone),
+                shares_standby_zone: self.has_used_zones(&chosen, owner_zone),
+                is_survivor: all_are_survivors,
+                ..Risk::default()
+            };
+            let mut best = None;
+            for (distance, host) in candidates.take(candidates_max - chosen.len()) {
+                let is_far = distance >= NEIGHBOURS;
+                if is_far && best.is_some_and(|((risk, _, _), _)| risk <= least_risk) {
+                    break;
+                }
+                let risk = Risk {
+                    failure: failures
+                        .and_then(|failures| failures.workers.iter().position(|id| *id == host.id)),
+                    cannot_load: host.cannot_load,
+                    shares_owner_zone: host.zone == owner_zone,
+                    shares_standby_zone: chosen.iter().any(|other| other.zone == host.zone),
+                    is_survivor: is_survivor(host),
+                    is_unsteady: host.is_unsteady && !is_tied && item.copy_on(host.id).is_none(),
+                };
                 // The least of these exponential draws falls to each worker in proportion to its capacity.
-                let draw = hash((work.collection().0, host.name ^ round)) as f64 / u64::MAX as f64;
-                (
-                    failures.and_then(|failures| failures.workers.iter().position(|failed| failed == *id)),
-                    host.cannot_load,
-                    host.zone == owner_zone,
-                    chosen.iter().any(|other| self.hosts[other].zone == host.zone),
-                    is_survivor(host),
-                    host.is_unsteady && !is_tied && item.copy_on(**id).is_none(),
-                    (draw.ln().abs() / host.capacity as f64).to_bits(),
-                )
-            });
-            chosen.extend(best.map(|(id, _)| *id));
+                let draw = || {
+                    let uniform = hash((work.collection().0, host.name ^ round)) as f64 / u64::MAX as f64;
+                    (uniform.ln().abs() / host.capacity as f64).to_bits()
+                };
+                // Of the far hosts with the same risk, the nearest wins.
+                let cost = (risk, is_far, if is_far { 0 } else { draw() });
+                if best.is_none_or(|(least, _)| cost < least) {
+                    best = Some((cost, host));
+                }
+            }
+            chosen.extend(best.map(|(_, host)| host));
         }
-        chosen
+        chosen.iter().map(|host| host.id).collect()
+    }
+
+    /// Whether the item has standbys, and each zone has its owner or one of them.
+    fn has_used_zones(&self, standbys: &[&Host], owner_zone: u64) -> bool {
+        let is_used = |zone: &u64| *zone == owner_zone || standbys.iter().any(|host| host.zone == *zone);
+        !standbys.is_empty() && self.zones.iter().all(is_used)
     }
 }

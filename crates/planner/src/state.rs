@@ -10,9 +10,10 @@ use quorate_coordinator::{
     Assignment, CollectionId, CoordinatorState, LeaseId, UnassignedWork, WorkItemId, WorkKind, WorkerId,
     backoff_end,
 };
-use quorate_types::LogTime;
+use quorate_types::{LogTime, Revision};
 
 use crate::backoff::BalanceBackoff;
+use crate::pauses::Pauses;
 use crate::probes::Probes;
 use crate::profile::WorkerProfile;
 use crate::progress::{NewReports, ReportedProgress};
@@ -20,6 +21,9 @@ use crate::progress::{NewReports, ReportedProgress};
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
 pub struct PlannerState {
+    /// Each item of a pool is the only channel of its collection.
+    pub(crate) is_pool: bool,
+    pub(crate) pauses: Pauses,
     /// The name, zone and capacity that each worker reported when it opened its current session.
     pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
     pub(crate) active_moves: BTreeMap<WorkItemId, InFlightMove>,
@@ -82,6 +86,8 @@ pub(crate) struct BalanceSearch {
     pub(crate) continues_at: LogTime,
     /// A hash of which workers can take moves, and in which groups.
     pub(crate) targets: u64,
+    /// The revision at which the pass began; `None` if it has met an item that time alone may make movable.
+    pub(crate) valid_at: Option<Revision>,
 }
 
 /// The passes over a pool's items that keep their copies in order.
@@ -92,6 +98,7 @@ pub(crate) struct CopyScan {
     /// When the pass began, and a hash of the workers and the policy at that time.
     pub(crate) began_at: LogTime,
     pub(crate) inputs: u64,
+    pub(crate) revision: Option<Revision>,
     /// When another pass is needed even if those stay the same.
     pub(crate) due_at: LogTime,
     /// When each worker last reported progress on a copy.
@@ -118,7 +125,7 @@ impl PlannerState {
         self.probes.record_response(session);
     }
 
-    /// The time since `start`, or since the assignment's last progress if that is shorter.
+    /// The time since `start`, or since the assignment's last progress if that is shorter, without the leader's pauses.
     pub(crate) fn silent_ms(
         &self,
         worker: WorkerId,
@@ -130,8 +137,8 @@ impl PlannerState {
             .reported
             .get(&worker)
             .and_then(|reported| reported.advanced_at(assignment));
-        now.0
-            .saturating_sub(advanced_at.map_or(start, |at| at.max(start)).0)
+        let since = advanced_at.map_or(start, |at| at.max(start));
+        self.pauses.counted_ms(now.0.saturating_sub(since.0), now)
     }
 
     /// Drops the moves and loads that have ended since the last run.
@@ -169,6 +176,11 @@ impl PlannerState {
             }
             false
         });
+    }
+
+    /// Whether a move is in flight, or waits for its next attempt or for a probe.
+    pub(crate) fn awaits_move(&self) -> bool {
+        !(self.active_moves.is_empty() && self.cooldowns.is_empty() && self.probes.is_empty())
     }
 
     pub(crate) fn is_moving_or_cooling_down(&self, work: WorkItemId) -> bool {

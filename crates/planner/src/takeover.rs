@@ -29,7 +29,7 @@ pub(crate) fn deadline(
         .get(&holder.id)
         .is_some_and(|reported| reported.has_begun(&run));
     let is_awaited = !run.was_confirmed() && !run.release && !has_reported;
-    (would_know && is_awaited).then_some(LogTime(run.ordered_at.0 + TAKEOVER_MS))
+    (would_know && is_awaited).then_some(state.pauses.deadline(run.ordered_at, TAKEOVER_MS))
 }
 
 /// The move to the other standby, once its worker has responded.

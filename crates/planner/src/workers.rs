@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_coordinator::{
-    CoordinatorState, Crashes, Fault, POOL_KIND, Policy, WorkKind, WorkerFaults, WorkerId, WorkerKind,
-    WorkerProgress, WorkerState, backoff_end,
+    CoordinatorState, Crashes, Fault, POOL_KIND, Policy, WorkKind, WorkerFaults, WorkerHealth, WorkerId,
+    WorkerKind, WorkerProgress, WorkerState, backoff_end,
 };
 use quorate_types::LogTime;
 
@@ -33,6 +33,8 @@ pub(crate) struct LiveWorker {
     pub(crate) excused_ms: u64,
     /// The moves to this worker whose items are not ready yet.
     pub(crate) arriving: u64,
+    /// Its copies that are not ready yet.
+    pub(crate) preparing: u64,
     /// The kinds in which a trial is ready, and when it will have lasted.
     pub(crate) trials: Vec<(WorkKind, LogTime)>,
     /// Set if this may be a crashing worker under a new name: the time from which it may get a trial.
@@ -71,6 +73,7 @@ impl LiveWorker {
             faults: Vec::new(),
             excused_ms: 0,
             arriving: 0,
+            preparing: worker.preparing,
             trials: Vec::new(),
             doubted_until: None,
             predecessor_had_worked: false,
@@ -101,6 +104,16 @@ impl LiveWorker {
         }
     }
 
+    /// Whether a failure on this worker is likely or costly.
+    pub(crate) fn is_last_resort(&self, kind: WorkKind) -> bool {
+        self.doubted_until.is_some()
+            || self.faults_in(kind).is_some_and(|faults| {
+                faults.health() >= WorkerHealth::Suspect
+                    || faults.fault != Fault::Failed
+                    || faults.crashes > 1
+            })
+    }
+
     /// Whether a query replica should not count on this worker, whatever the cause.
     pub(crate) fn keeps_failing(&self) -> bool {
         self.faults
@@ -125,6 +138,11 @@ impl LiveWorker {
                 .and_then(|progress| progress.first_success_at)
                 .map_or(u64::MAX, |at| now.0.saturating_sub(at.0)),
         }
+    }
+
+    /// The longest recent wait for a success.
+    pub(crate) fn slowest_ms(&self) -> u64 {
+        self.progress.map_or(0, |progress| progress.slowest_ms)
     }
 
     pub(crate) fn pending(&self) -> u64 {
@@ -165,6 +183,14 @@ impl LiveWorker {
     }
 }
 
+/// Indexes of workers, least utilized first.
+#[derive(Debug)]
+struct Ranking {
+    all: BTreeSet<(Utilization, usize)>,
+    /// Those that are no last resort.
+    preferred: BTreeSet<(Utilization, usize)>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Workers {
     /// The live workers, sorted by id.
@@ -173,7 +199,7 @@ pub(crate) struct Workers {
     pub(crate) lost: Vec<(WorkerId, u64)>,
     /// For each kind of work, the indexes in `live` of the workers that accept it, least utilized first.
     /// Built on first use.
-    rankings: BTreeMap<WorkKind, BTreeSet<(Utilization, usize)>>,
+    rankings: BTreeMap<WorkKind, Ranking>,
     now: LogTime,
     /// How many more items moves may stop. Only data channels and the items of pools stop when they move.
     pub(crate) move_budget: u64,
@@ -381,9 +407,15 @@ impl Workers {
         let live = &self.live;
         self.rankings.entry(kind).or_insert_with(|| {
             let eligible = live.iter().enumerate().filter(|(_, worker)| worker.accepts(kind));
-            eligible
+            let all: BTreeSet<_> = eligible
                 .map(|(index, worker)| (worker.utilization(kind), index))
-                .collect()
+                .collect();
+            let preferred = all
+                .iter()
+                .copied()
+                .filter(|(_, index)| !live[*index].is_last_resort(kind))
+                .collect();
+            Ranking { all, preferred }
         });
     }
 
@@ -393,8 +425,21 @@ impl Workers {
         self.rankings
             .get(&kind)
             .into_iter()
-            .flatten()
+            .flat_map(|ranking| &ranking.all)
             .map(|(_, index)| *index)
+    }
+
+    /// Like [`Self::by_load`], but the last resorts follow all others.
+    pub(crate) fn by_preference(&self, kind: WorkKind) -> impl Iterator<Item = usize> + use<'_> {
+        let preferred = self
+            .rankings
+            .get(&kind)
+            .into_iter()
+            .flat_map(|ranking| &ranking.preferred);
+        let last_resorts = self
+            .by_load(kind)
+            .filter(move |index| self.live[*index].is_last_resort(kind));
+        preferred.map(|(_, index)| *index).chain(last_resorts)
     }
 
     pub(crate) fn utilization_range(&self, kind: WorkKind) -> Option<(Utilization, Utilization)> {
@@ -428,10 +473,12 @@ impl Workers {
         let before = worker.utilization(kind);
         change(worker.loads.entry(kind).or_default());
         let after = worker.utilization(kind);
-        if let Some(ranking) = self.rankings.get_mut(&kind)
-            && ranking.remove(&(before, index))
-        {
-            ranking.insert((after, index));
+        if let Some(Ranking { all, preferred }) = self.rankings.get_mut(&kind) {
+            for ranking in [all, preferred] {
+                if ranking.remove(&(before, index)) {
+                    ranking.insert((after, index));
+                }
+            }
         }
     }
 }

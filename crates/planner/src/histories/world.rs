@@ -6,7 +6,7 @@ use quorate_coordinator::{
     Assignment, BuiltIndex, CollectionId, CoordinatorCommand, Fault, SegmentId, WorkCommand, WorkItemId,
     WorkKind, WorkReport, WorkState, WorkStatus, WorkerState,
 };
-use quorate_types::{ClockReadings, LogClock};
+use quorate_types::{ClockReadings, LogClock, Revision};
 
 use crate::fixture::TestCluster;
 
@@ -47,6 +47,8 @@ pub(super) struct World {
     pub(super) crashes: usize,
     clock: LogClock,
     tick_ms: u64,
+    /// The revision at which the planner has asked for no further run.
+    asleep_at: Option<Revision>,
 }
 
 impl World {
@@ -67,6 +69,7 @@ impl World {
                 monotonic_ns: 0,
             }),
             tick_ms: 0,
+            asleep_at: None,
         };
         world.tick();
         world
@@ -153,6 +156,13 @@ impl World {
         self.cluster.now_ms = self.clock.now(clocks, self.cluster.image().log_time()).0;
         let revision = self.cluster.image().revision();
         let plan = self.cluster.dry_run();
+        assert!(
+            self.asleep_at != Some(revision) || plan.commands.is_empty(),
+            "the planner has overslept: {plan:?}"
+        );
+        if plan.commands.is_empty() && !plan.must_run_again && plan.next_run_at.is_none() {
+            self.asleep_at = Some(revision);
+        }
         self.moves += plan.moves;
         for command in plan.commands {
             self.cluster.apply(&command.into());

@@ -7,6 +7,7 @@
 mod baseline;
 mod control;
 mod drills;
+mod fleets;
 mod handovers;
 mod poison;
 mod promises;

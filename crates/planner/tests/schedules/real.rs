@@ -8,7 +8,7 @@ use quorate_coordinator::{
     RunReport, STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId,
     WorkerUpdate,
 };
-use quorate_planner::{Limits, PlannerState, plan};
+use quorate_planner::{Limits, Plan, PoolPlanner};
 use quorate_types::LogTime;
 
 use crate::control::{Action, Control, Order, Report, SessionId, TTL_MS, Truth};
@@ -16,12 +16,17 @@ use crate::control::{Action, Control, Order, Report, SessionId, TTL_MS, Truth};
 const START_MS: u64 = 1_000_000;
 /// The plans that a leader can commit in one step.
 const PLANS_PER_STEP: usize = 3;
+/// A planner that sleeps for longer is run anyway, and must find nothing to do.
+const SLEEP_CHECK_MS: u64 = 1_000;
 
 #[derive(Default)]
 pub(crate) struct Real {
     pub(crate) state: CoordinatorState,
-    planner: PlannerState,
+    planner: PoolPlanner,
     plan_at: LogTime,
+    planned_at: LogTime,
+    /// The runs that a change or the planner's own timer has caused.
+    pub(crate) runs: usize,
     pub(crate) prepares: bool,
     /// Whether the workers are from before rule 11 of the protocol.
     pub(crate) hides_takeover: bool,
@@ -72,7 +77,7 @@ impl Real {
         self.apply(&Command::Pool(change.in_pool("p")));
     }
 
-    fn apply(&mut self, command: &Command) {
+    pub(crate) fn apply(&mut self, command: &Command) {
         assert!(
             command.feature_level() <= self.state.feature_level(),
             "{command:?}"
@@ -217,18 +222,34 @@ impl Control for Real {
     }
 
     fn change_leader(&mut self) {
-        self.planner = PlannerState::default();
+        (self.planner, self.plan_at) = (PoolPlanner::default(), LogTime(0));
     }
 
     fn plan(&mut self, now: u64, _: &Truth<'_>) -> Vec<Order> {
         let now = LogTime(START_MS + now);
         self.state.metadata.log_time = now;
         for _ in 0..PLANS_PER_STEP {
-            if now < self.plan_at {
+            let is_asleep = now < self.plan_at;
+            if is_asleep && now.0 < self.planned_at.0 + SLEEP_CHECK_MS {
                 break;
             }
-            let plan = plan(&self.pool(), now, &mut self.planner, &Limits::default());
-            self.plan_at = plan.next_run_at.filter(|_| !plan.must_run_again).unwrap_or(now);
+            let mut plan = Plan::default();
+            self.planner
+                .extend(&mut plan, &self.state, now, &Limits::default());
+            self.planned_at = now;
+            if is_asleep {
+                assert!(
+                    plan.commands.is_empty() && plan.probes.is_empty(),
+                    "the planner has overslept: {plan:?}"
+                );
+                break;
+            }
+            self.runs += 1;
+            self.plan_at = if plan.must_run_again {
+                now
+            } else {
+                plan.next_run_at.unwrap_or(LogTime(u64::MAX))
+            };
             for session in plan
                 .probes
                 .iter()
@@ -238,10 +259,7 @@ impl Control for Real {
                 self.plan_at = now;
             }
             for command in plan.commands {
-                match command {
-                    Command::Work(work) => self.change(PoolChange::Work(work)),
-                    other => self.apply(&other),
-                }
+                self.apply(&command);
             }
         }
         let pool = self.pool();

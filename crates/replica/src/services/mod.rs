@@ -13,7 +13,6 @@ pub(crate) mod leader_priority;
 pub(crate) mod leases;
 pub(crate) mod members;
 pub(crate) mod planning;
-mod pool_planning;
 pub(crate) mod progress;
 pub(crate) mod roles;
 pub(crate) mod timestamps;

@@ -1,21 +1,19 @@
 //! Runs the planner, which assigns work to workers, on the leader when the state changes or a timer is due.
 //!
-//! The next plan is made only after all commands of the previous plan have an outcome. While there is nothing
-//! to propose, planning uses at most 5% of a core.
+//! The next plan is made only after all commands of the previous plan have an outcome.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_coordinator::CoordinatorCommand;
 use quorate_machine::Command;
-use quorate_planner::{Limits, PlannerState, plan};
+use quorate_planner::{Limits, PlannerState, PoolPlanner, plan};
 use quorate_types::LogTime;
 use quorate_types::limits::DROPPED_SEGMENT_TTL_MS;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::JobContext;
-use super::pool_planning::PoolPlanner;
 use crate::state::applied::run_blocking;
 
 /// A new leader delays its first plan by this time, because clients are waiting for responses and the first
@@ -25,6 +23,10 @@ const FIRST_PLAN_DELAY: Duration = Duration::from_millis(50);
 const DEBOUNCE: Duration = Duration::from_millis(2);
 /// After a plan without commands, the planner pauses for this many times as long as the plan took.
 const IDLE_FACTOR: u32 = 20;
+/// The same after a plan with commands. Every plan reads all workers, so a stream of puts is placed in batches.
+const BUSY_FACTOR: u32 = 4;
+/// A plan can also take long because the host has stalled, and items without an owner wait during the pause.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -80,9 +82,13 @@ async fn plan_forever(context: &JobContext) {
             if !propose(context, plan.commands).await {
                 sleep(RETRY_PAUSE).await;
             }
+            let pause_ends_at = started + took + PAUSE_MAX.min(took * BUSY_FACTOR);
+            if !plan.must_run_again && Instant::now() + DEBOUNCE < pause_ends_at {
+                sleep_until(pause_ends_at).await;
+            }
             continue;
         }
-        sleep(DEBOUNCE.max(took * IDLE_FACTOR)).await;
+        sleep((took * IDLE_FACTOR).clamp(DEBOUNCE, PAUSE_MAX)).await;
         if plan.must_run_again {
             continue;
         }

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use quorate_coordinator::{CoordinatorCommand, CoordinatorState, LeaseId, PoolChange, WorkItemId, WorkerId};
-use quorate_planner::{Limits, Plan, PlannerState, plan};
 use quorate_types::LogTime;
+
+use crate::limits::Limits;
+use crate::run::{Plan, plan};
+use crate::state::PlannerState;
 
 /// The [`PlannerState`] of each pool.
 #[derive(Debug, Default)]
-pub(super) struct PoolPlanner {
+pub struct PoolPlanner {
     states: BTreeMap<String, PlannerState>,
     /// The position of the pool that goes first, so that a busy pool cannot starve those after it.
     first: usize,
@@ -17,22 +20,29 @@ pub(super) struct PoolPlanner {
 }
 
 impl PoolPlanner {
-    pub(super) fn record_progress(&mut self, worker: WorkerId, work: WorkItemId) {
+    /// See [`PlannerState::record_progress`].
+    pub fn record_progress(&mut self, worker: WorkerId, work: WorkItemId) {
         self.advanced.entry(worker).or_default().push(work);
     }
 
-    pub(super) fn record_response(&mut self, session: LeaseId) {
+    /// See [`PlannerState::record_response`].
+    pub fn record_response(&mut self, session: LeaseId) {
         for state in self.states.values_mut() {
             state.record_response(session);
         }
     }
 
     fn state(&mut self, pool: &str) -> &mut PlannerState {
-        self.states.entry(pool.to_owned()).or_default()
+        let state = self.states.entry(pool.to_owned()).or_default();
+        state.is_pool = true;
+        state
     }
 
     /// Adds the commands of the pools to `all`.
-    pub(super) fn extend(&mut self, all: &mut Plan, image: &CoordinatorState, now: LogTime, limits: &Limits) {
+    ///
+    /// The pools share one limit for placing items without an owner and another for all other moves, so that the
+    /// former never wait for the latter.
+    pub fn extend(&mut self, all: &mut Plan, image: &CoordinatorState, now: LogTime, limits: &Limits) {
         let pools: Vec<_> = image.pools().collect();
         self.states
             .retain(|name, _| pools.binary_search_by(|pool| pool.name().cmp(name)).is_ok());
@@ -44,7 +54,11 @@ impl PoolPlanner {
                     .for_each(|work| state.record_progress(worker, work));
             }
         }
-        let moves_max = all.moves + limits.moves_per_plan;
+        let only_placing = Limits {
+            moves_in_flight: 0,
+            ..limits.clone()
+        };
+        let (mut placed, mut moved, mut limits) = (0, 0, limits);
         for (position, pool) in pools
             .iter()
             .enumerate()
@@ -52,11 +66,17 @@ impl PoolPlanner {
             .skip(self.first)
             .take(pools.len())
         {
-            if all.moves >= moves_max {
+            if placed >= limits.moves_per_plan {
                 (self.first, all.must_run_again) = (position, true);
                 return;
             }
+            if moved >= limits.moves_per_plan && *limits != only_placing {
+                (self.first, all.must_run_again) = (position, true);
+                limits = &only_placing;
+            }
             let own = plan(pool, now, self.state(pool.name()), limits);
+            placed += own.placed;
+            moved += own.moves - own.placed;
             all.commands
                 .extend(own.commands.into_iter().map(|command| match command {
                     CoordinatorCommand::Work(work) => {
@@ -67,6 +87,7 @@ impl PoolPlanner {
                 }));
             all.probes.extend(own.probes);
             all.moves += own.moves;
+            all.placed += own.placed;
             all.must_run_again |= own.must_run_again;
             all.next_run_at = all.next_run_at.into_iter().chain(own.next_run_at).min();
         }
