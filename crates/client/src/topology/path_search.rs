@@ -54,11 +54,12 @@ impl PathSearch<'_> {
             let backoff = history.begin_round();
             let (paths, waited) = self.choose_paths(backoff).await;
             if let Some(found) = self.try_each(paths, SILENCE + waited, backoff).await {
-                // If a NAT has forgotten all connections, both waits would leave a role almost no margin.
                 let stall = if backoff == BACKOFF_MIN {
+                    // If a NAT has forgotten all connections, both waits would leave a role almost no margin.
                     STALL.saturating_sub(waited)
                 } else {
-                    STALL
+                    // When a slow path recovers, a new connection overtakes the packets that are still delayed.
+                    2 * STALL
                 };
                 let found = self.give_last_chance(found, stall, history).await;
                 history.doubled = None;
