@@ -35,12 +35,19 @@ def rank(leader: LeaderHint) -> tuple[int, int]:
 class Route:
     """A connection to the leader. It ends when the connection breaks, another replica leads, or its path fails."""
 
-    def __init__(self, connection: Connection, node_id: int) -> None:
-        self.connection, self.channel, self.node_id = connection, connection.channel, node_id
+    # The topology sets this before it publishes the route.
+    connection: Connection
+
+    def __init__(self, channel: grpc.aio.Channel, node_id: int) -> None:
+        self.channel, self.node_id = channel, node_id
         self.ended = asyncio.Event()
         self.on_end: set[Callable[[], object]] = set()
         # Set when a response takes so long that the path needs a check.
         self.overdue = asyncio.Event()
+
+    def expect_response(self) -> asyncio.TimerHandle:
+        """Reports an overdue response, unless the timer is cancelled in time."""
+        return asyncio.get_running_loop().call_later(timers.PROBE_AFTER, self.overdue.set)
 
     def end(self) -> None:
         self.ended.set()
@@ -51,7 +58,7 @@ class Route:
     async def guard(self, is_session: bool = False) -> AsyncIterator[None]:
         """Interrupts the block with UNAVAILABLE when the route ends. A session reports its late responses itself."""
         scope = asyncio.timeout(None)
-        overdue = None if is_session else asyncio.get_running_loop().call_later(timers.PROBE_AFTER, self.overdue.set)
+        overdue = None if is_session else self.expect_response()
 
         def interrupt() -> None:
             scope.reschedule(0)
@@ -181,7 +188,9 @@ class Topology:
         if self.route and (self.route.node_id != node_id or self.route.connection not in found):
             self._set_route(None)
         if found and not self.route and not self.closed:
-            self._set_route(Route(found[0], node_id))
+            route = Route(found[0].channel, node_id)
+            route.connection = found[0]
+            self._set_route(route)
 
     def _set_route(self, route: Route | None) -> None:
         if self.route:

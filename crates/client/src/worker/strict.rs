@@ -6,6 +6,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+/// The key in a worker's capacity that selects the strict mode.
+pub(super) const STRICT_CAPACITY: &str = "quorate.strict";
+
 pub(super) struct StrictDeadline {
     pub(super) confirmed_until: watch::Receiver<Instant>,
     /// The time that releases get before the session can expire.
