@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn the_timers_are_those_of_the_protocol() {
-        let page = include_str!("../../../docs/internals/client-protocol.md");
+        let page = include_str!("../client-protocol.txt");
         let section = page.split("\n## ").find(|text| text.starts_with("Timers\n"));
         let documented = BTreeMap::from_iter(section.unwrap().lines().filter_map(parse_row));
         let ours = BTreeMap::from([
