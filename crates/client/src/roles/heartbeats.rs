@@ -80,6 +80,7 @@ pub(super) fn with_version_hint(error: Error) -> Error {
 
 /// Sends heartbeats after `request`, which registered the candidate. Never returns.
 pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, shared: Arc<CandidateShared>) {
+    caller.topology.on_campaign();
     let ttl = Duration::from_millis(request.ttl_ms);
     let mut settings = shared.settings.subscribe();
     let mut in_flight = FuturesUnordered::<BoxFuture<'static, HeartbeatResult>>::new();

@@ -163,6 +163,10 @@ impl<'a> PathChooser<'a> {
                 () = self.confirm(link) => (8 * search.began.elapsed()).clamp(PROBE_AFTER, PROBE_PAUSE_MAX),
                 found = Box::pin(searching) => return found,
             };
+            if self.topology.has_candidate() {
+                pause = PROBE_AFTER;
+                history.reset_backoff();
+            }
         }
     }
 

@@ -27,6 +27,10 @@ pub(super) struct SearchHistory {
 }
 
 impl SearchHistory {
+    pub(super) fn reset_backoff(&mut self) {
+        self.doubled = None;
+    }
+
     fn backoff(&self) -> Duration {
         let recent = self.doubled.filter(|(_, at)| at.elapsed() < BACKOFF_RESET);
         recent.map_or(BACKOFF_MIN, |(backoff, _)| backoff)
@@ -62,7 +66,7 @@ impl PathSearch<'_> {
                     2 * STALL
                 };
                 let found = self.give_last_chance(found, stall, history).await;
-                history.doubled = None;
+                history.reset_backoff();
                 return found;
             }
         }
@@ -184,6 +188,7 @@ impl PathSearch<'_> {
         let latest = Instant::now() + period + ONE_WAY_LIMIT;
         loop {
             let heard_at = self.current.and_then(|(_, link)| link.breaker.heard_at());
+            let heard_at = heard_at.filter(|_| !self.trials.topology.has_candidate());
             let silent_since = heard_at.map_or(self.began, |at| at.max(self.began));
             let left = latest
                 .min(silent_since + period)

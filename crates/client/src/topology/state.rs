@@ -88,6 +88,8 @@ pub(crate) struct Topology {
     urgent_redials: watch::Sender<u64>,
     pub(super) late_response: Notify,
     pub(super) overdue_response: Notify,
+    /// Set by the first candidate for a role. A role leaves no time for the waits that spare a slow leader.
+    has_candidate: AtomicBool,
     pub(super) replicas_report_ips: AtomicBool,
     pub(super) login: Option<Arc<Login>>,
     /// Links the topology streams to the sessions. See `WatchTopology` in cluster.proto.
@@ -120,6 +122,7 @@ impl Topology {
             urgent_redials: watch::Sender::new(0),
             overdue_response: Notify::new(),
             late_response: Notify::new(),
+            has_candidate: AtomicBool::new(false),
             replicas_report_ips: AtomicBool::new(false),
             login: login.map(Arc::new),
             process: quorate_host::entropy::random_u64(),
@@ -238,6 +241,14 @@ impl Topology {
 
     pub(super) fn on_trial_report(&self, report: &ReplicaReport) {
         self.change(|state| state.tracker.on_trial_report(report));
+    }
+
+    pub(crate) fn on_campaign(&self) {
+        self.has_candidate.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_candidate(&self) -> bool {
+        self.has_candidate.load(Ordering::Relaxed)
     }
 
     pub(super) fn had_direct_path(&self) -> bool {
