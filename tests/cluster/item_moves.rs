@@ -318,7 +318,7 @@ async fn another_process_takes_its_name() {
 
 #[tokio::test(start_paused = true)]
 async fn a_handler_does_not_stop() {
-    for (options, want) in columns(119.0..128.0, 129.0..140.0) {
+    for (options, want) in columns(129.0..137.0, 139.0..149.0) {
         let (setup, _owner) = Setup::new(1, options).await;
         setup.client.pool("p").drain("a").await.unwrap();
         setup.assert_moves(want).await;

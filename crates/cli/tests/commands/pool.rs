@@ -123,7 +123,7 @@ async fn items_are_balanced_drained_and_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_strict_or_alone() {
+async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_strict() {
     let cluster = TestCluster::start(3).await;
     let client = cluster.local.client().unwrap();
     let dying_client = cluster.local.client().unwrap();
@@ -155,14 +155,12 @@ async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_stric
         .kill()
         .unwrap();
     wait_for_owners(&client, "plain", &["other"]).await;
+    wait_until("the lone worker's session ends", async || {
+        client.pool("alone").list().await.unwrap()[0].owner.is_empty()
+    })
+    .await;
     sleep(Duration::from_secs(1)).await;
-    for pool in ["alone", "strict"] {
-        assert_eq!(
-            client.pool(pool).list().await.unwrap()[0].owner,
-            "dying",
-            "{pool}"
-        );
-    }
+    assert_eq!(client.pool("strict").list().await.unwrap()[0].owner, "dying");
 }
 
 /// Sends the token when it takes a channel, and `None` when it gives the channel up.

@@ -99,12 +99,11 @@ fn a_strict_owner_keeps_its_ttl() {
 }
 
 #[test]
-fn most_workers_at_once_get_the_ordinary_grace() {
+fn the_last_worker_takes_over_the_items_of_two_at_once() {
     let mut world = start(slow(3, 12), 2);
     (0..2).for_each(|index| world.apply(Event::Kill(index)));
-    world.run(900);
-    assert_eq!(world.counts(), [0, 0, 4]);
-    assert!(world.within(200, all_run));
+    assert!(world.within(100, all_run));
+    assert_eq!(world.counts(), [0, 0, 12]);
 }
 
 #[test]
