@@ -286,6 +286,28 @@ async fn forgotten_connections_are_replaced_in_time_for_a_role() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_response_does_not_delay_the_next_search_of_a_candidate() {
+    for delay in [SECOND / 5, SECOND / 3] {
+        let setup = Setup::new(3, SECOND).await;
+        let _candidate = setup
+            .client
+            .roles()
+            .campaign("role", "holder")
+            .start()
+            .await
+            .unwrap();
+        setup.set_client_fault(move |_| Action::Delay(delay));
+        sleep(3 * SECOND).await;
+        setup.set_client_fault(|_| Action::Pass);
+        sleep(SECOND).await;
+        let open = setup.network.last_connection();
+        setup.set_client_fault(move |packet| stall_if(packet.connection <= open));
+        let took = write(&setup.client).await;
+        assert!(took < 7 * SECOND / 5, "{delay:?}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_strict_worker_keeps_its_item_if_a_proxy_loses_only_its_stream() {
     const KEEPALIVE: [u8; 7] = [0, 0, 0, 0, 2, 0x12, 0];
     const FRAME_BYTES: usize = 9 + KEEPALIVE.len();
@@ -310,9 +332,9 @@ async fn a_strict_worker_keeps_its_item_if_a_proxy_loses_only_its_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_item_of_a_dropped_worker_moves_after_a_second_unless_it_is_strict() {
-    for (is_strict, seconds) in [(false, 1..2), (true, 8..12)] {
-        let setup = Setup::new(1, 30 * SECOND).await;
+async fn the_item_of_a_dropped_worker_moves_after_the_grace_unless_it_is_strict() {
+    for (is_strict, seconds) in [(false, 3..4), (true, 8..12)] {
+        let setup = Setup::new(1, 3 * SECOND).await;
         let (dropped, mut starts) = setup.join_pool("dropped", is_strict).await;
         starts.recv().await.unwrap();
         let (_successor, mut starts) = setup.join_pool("successor", is_strict).await;

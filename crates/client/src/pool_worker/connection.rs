@@ -14,13 +14,13 @@ use tokio::time::{Instant, sleep_until};
 use super::monitor::PoolWorkerMonitor;
 use super::opener::{Opener, PoolStream, SessionEnd, StreamEnd, receive};
 use crate::call::{AttemptResult, Router, Target};
-use crate::session::{SilenceTimer, close_after_grace};
+use crate::session::{SilenceTimer, abandon};
 use crate::timers::keepalive;
 use crate::topology::Topology;
 
 pub(super) enum Event {
     /// A new stream is open, and takes these requests.
-    Opened(UnboundedSender<RequestKind>),
+    Opened(UnboundedSender<Option<RequestKind>>),
     /// The leader has renewed a strict worker's session for a request that was sent at this time.
     Renewed(Instant),
     Order(v1::RunOrder),
@@ -61,9 +61,9 @@ impl Connection {
             () = events.closed() => {}
             Err(end) = self.keep_session(&topology, opener, &mut stream) => return end,
         }
-        if let Some(mut stream) = stream.filter(|_| !self.is_strict) {
-            let send_close = || drop(stream.requests.send(RequestKind::Close(v1::CloseSession {})));
-            close_after_grace(&topology, &mut stream.responses, send_close).await;
+        if let Some(mut stream) = stream {
+            let send_empty = || drop(stream.requests.send(None));
+            abandon(&topology, &mut stream.responses, send_empty).await;
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ impl Connection {
                 () = sleep_until(stream.sent_at + keepalive(self.ttl)) => {
                     stream.sent_at = Instant::now();
                     self.timer.on_keepalive_sent();
-                    let _ = stream.requests.send(RequestKind::KeepAlive(v1::KeepAlive {}));
+                    let _ = stream.requests.send(Some(RequestKind::KeepAlive(v1::KeepAlive {})));
                 }
                 response = receive(&mut stream.responses) => self.on_response(stream, response?),
                 () = self.timer.needs_replacement(topology) => return Ok(()),

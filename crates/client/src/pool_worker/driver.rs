@@ -36,7 +36,7 @@ pub(super) struct Driver {
     pub(super) goal: watch::Receiver<Goal>,
     /// The last error, until the first session is open.
     pub(super) joined: watch::Sender<Result<(), String>>,
-    pub(super) requests: Option<mpsc::UnboundedSender<RequestKind>>,
+    pub(super) requests: Option<mpsc::UnboundedSender<Option<RequestKind>>>,
     /// Set once the worker is closing: the number of runs that it cancelled for that.
     pub(super) cancelled: Option<usize>,
 }
@@ -73,7 +73,7 @@ impl Driver {
             joined: self.joined.clone(),
         };
         let connection = Connection::new(&self.open, sender, self.monitor.clone());
-        // The connection also runs while the worker waits for its handlers, and ends the session of a dropped worker.
+        // The connection also runs while the worker waits for its handlers, and abandons the session of a dropped worker.
         let mut connection = tokio::spawn(connection.run(Arc::clone(&self.core.topology), opener));
         let serve = async {
             loop {
@@ -88,8 +88,8 @@ impl Driver {
         tokio::select! {
             biased;
             failed = serve => {
-                // An item is stuck, so the session must not be closed.
-                connection.abort();
+                // An item is stuck, so the session is abandoned and not closed.
+                events.close();
                 let _ = connection.await;
                 failed
             }
@@ -142,7 +142,7 @@ impl Driver {
     /// A request that is lost with its stream is repeated on the next one.
     fn send(&self, request: RequestKind) {
         if let Some(requests) = &self.requests {
-            let _ = requests.send(request);
+            let _ = requests.send(Some(request));
         }
     }
 }

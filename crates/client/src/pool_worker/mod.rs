@@ -266,8 +266,7 @@ impl PoolWorkerBuilder {
 }
 
 /// A running worker of a pool. It follows the leader, and joins again if it loses its session. Dropping it cancels
-/// its handlers without waiting for them. Its items then move after about a second; if it is strict or has no stream to
-/// the leader, after up to the TTL.
+/// its handlers, and looks like a crash to the cluster.
 #[derive(Debug)]
 #[must_use = "dropping the worker stops it"]
 pub struct PoolWorker {

@@ -27,7 +27,7 @@ pub(super) const REPORTS_TAKEOVER_HEADER: &str = "quorate-reports-takeover";
 
 pub(super) struct PoolStream {
     pub(super) route: Route,
-    pub(super) requests: UnboundedSender<RequestKind>,
+    pub(super) requests: UnboundedSender<Option<RequestKind>>,
     pub(super) responses: Streaming<v1::JoinPoolResponse>,
     /// When the last `open` or keepalive was sent.
     pub(super) sent_at: Instant,
@@ -127,9 +127,8 @@ impl Opener {
     async fn attempt(&mut self, topology: &Topology, route: &Route) -> Result<PoolStream, StreamEnd> {
         let sent_at = Instant::now();
         let (requests, outgoing) = unbounded_channel();
-        let _ = requests.send(RequestKind::Open(self.open.clone()));
-        let outgoing =
-            UnboundedReceiverStream::new(outgoing).map(|kind| v1::JoinPoolRequest { kind: Some(kind) });
+        let _ = requests.send(Some(RequestKind::Open(self.open.clone())));
+        let outgoing = UnboundedReceiverStream::new(outgoing).map(|kind| v1::JoinPoolRequest { kind });
         let outgoing = Request::from_parts(self.metadata.clone(), Extensions::new(), outgoing);
         let mut client = v1::pools_client::PoolsClient::new(route.transport.clone());
         let opening = lenient_timeout(OPEN_TIMEOUT, async {

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::attach::{CloseReason, SessionStream, close_reason, request};
-use super::dropped::{STRICT_CAPACITY, close_after_grace};
+use super::dropped::abandon;
 use super::resume::{SessionEnd, leader_term, resume};
 use super::silence::SilenceTimer;
 use super::state::{SessionState, SessionTracker};
@@ -68,10 +68,9 @@ impl KeepaliveTask {
             SessionEnd::Fenced => self.mark_fenced(),
             SessionEnd::Closed | SessionEnd::Dropped => self.mark_closed(),
         }
-        if matches!(end, SessionEnd::Dropped) && self.worker.capacity.get(STRICT_CAPACITY) != Some(&1) {
-            let close = request(attach_request::Kind::Close(v1::CloseSession {}));
-            let send_close = || drop(stream.requests.try_send(close));
-            close_after_grace(&self.core.topology, &mut stream.responses, send_close).await;
+        if matches!(end, SessionEnd::Dropped) {
+            let send_empty = || drop(stream.requests.try_send(v1::AttachRequest { kind: None }));
+            abandon(&self.core.topology, &mut stream.responses, send_empty).await;
         }
     }
 

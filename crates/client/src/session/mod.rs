@@ -32,7 +32,7 @@ use keepalive::{CloseRequest, KeepaliveTask};
 use state::SessionTracker;
 
 pub(crate) use attach::{CloseReason, close_reason};
-pub(crate) use dropped::{STRICT_CAPACITY, close_after_grace};
+pub(crate) use dropped::abandon;
 pub(crate) use keepalive::millis;
 pub(crate) use silence::SilenceTimer;
 pub use state::SessionState;
@@ -50,9 +50,8 @@ pub struct OpenSession {
 
 /// An open worker session. The client keeps it alive and resumes it after a leader change.
 ///
-/// If it is dropped without [`Session::close`], the client closes it a second later. If the client is gone too, the
-/// cluster sees a crash, and ends the session after a short grace period. A strict worker's session, or one without a
-/// stream to the leader, lasts for up to its TTL.
+/// Dropping it without [`Session::close`] looks like a crash, so the cluster ends the session after a short grace period.
+/// A strict worker's session, or one without a stream to the leader, lasts for up to its TTL.
 ///
 /// # What a worker may do in each state
 ///

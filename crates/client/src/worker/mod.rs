@@ -18,14 +18,14 @@ use tokio::time::timeout;
 use crate::assignments::{AssignmentTracker, Shard, SharedAssignments, work_key};
 use crate::client::Client;
 use crate::error::{Error, Outcome};
-use crate::session::{STRICT_CAPACITY, Session};
+use crate::session::Session;
 
 use handlers::Handlers;
 pub use handlers::{Fence, HandlerError, Taken};
 pub use progress::Progress;
 use runner::HandlerRunner;
 pub use state::WorkerState;
-use strict::StrictDeadline;
+use strict::{STRICT_CAPACITY, StrictDeadline};
 
 /// The default session TTL. It applies unless the cluster sees the worker's process close its connections.
 pub(crate) const TTL_DEFAULT: Duration = Duration::from_secs(10);
@@ -41,8 +41,8 @@ const CONCURRENCY_DEFAULT: usize = 16;
 ///
 /// A handler that can take longer than a few seconds should report its [`Progress`].
 ///
-/// Dropping it without [`Worker::drain`] or [`Worker::close`] stops its handlers, and drops its
-/// [`Session`].
+/// Dropping it without [`Worker::drain`] or [`Worker::close`] stops its handlers and looks like a crash to
+/// the cluster.
 ///
 /// # Examples
 ///

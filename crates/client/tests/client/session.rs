@@ -205,22 +205,6 @@ async fn closing_ends_the_session_in_the_cluster_even_from_jeopardy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_session_is_closed_after_a_second_unless_it_is_strict() {
-    for is_strict in [false, true] {
-        let cluster = Cluster::of_three().await;
-        let (client, mut worker) = (cluster.client(), worker());
-        worker
-            .capacity
-            .insert("quorate.strict".to_owned(), is_strict.into());
-        drop(client.session(worker, TTL).open().await.expect("opened"));
-        sleep(Duration::from_millis(900)).await;
-        assert_eq!(cluster.model().sessions.len(), 1);
-        sleep(Duration::from_millis(200)).await;
-        assert_eq!(cluster.model().sessions.len(), usize::from(is_strict));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn closing_without_a_leader_fails_at_the_deadline() {
     let cluster = Cluster::of_three().await;
     let client = cluster.client();

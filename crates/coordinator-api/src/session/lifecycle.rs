@@ -122,6 +122,15 @@ pub(super) struct SessionGuard {
     pub(super) ended_cleanly: bool,
 }
 
+impl SessionGuard {
+    /// Handles a request without a kind, with which a live process says that its worker has crashed.
+    pub(super) fn abandon(&self) {
+        if self.registration.unregister() {
+            self.crashes.on_abandoned(self.registration.session);
+        }
+    }
+}
+
 impl Drop for SessionGuard {
     fn drop(&mut self) {
         let was_current = self.registration.unregister();

@@ -93,8 +93,9 @@ impl PoolStream {
 
     async fn open(&mut self, joined: &mut Option<Joined>) -> Result<ResponseKind, StreamEnd> {
         let open = match timeout(FIRST_REQUEST_TIMEOUT, self.receive()).await {
-            Ok(Ok(RequestKind::Open(open))) => open,
-            Ok(Ok(_)) => return Err(malformed(Malformed::new("open", "must be the first request"))),
+            Ok(Ok(Some(RequestKind::Open(open)))) => open,
+            Ok(Ok(None)) => return Err(malformed(Malformed::missing("kind"))),
+            Ok(Ok(Some(_))) => return Err(malformed(Malformed::new("open", "must be the first request"))),
             Ok(Err(end)) => return Err(end),
             Err(_) => return Err(Err(Status::deadline_exceeded("`open` was not received in time"))),
         };
@@ -231,8 +232,12 @@ impl PoolStream {
     async fn on_request(
         &mut self,
         joined: &mut Joined,
-        request: RequestKind,
+        request: Option<RequestKind>,
     ) -> Result<Option<ResponseKind>, StreamEnd> {
+        let Some(request) = request else {
+            joined.guard.abandon();
+            return Err(malformed(Malformed::missing("kind")));
+        };
         let session = &joined.orders.session;
         let (id, epoch, worker) = (session.id, session.epoch, session.worker_or_session_id());
         match request {
@@ -290,9 +295,9 @@ impl PoolStream {
     }
 
     /// Cancel-safe.
-    async fn receive(&mut self) -> Result<RequestKind, StreamEnd> {
+    async fn receive(&mut self) -> Result<Option<RequestKind>, StreamEnd> {
         match self.requests.message().await {
-            Ok(Some(request)) => request.kind.ok_or_else(|| malformed(Malformed::missing("kind"))),
+            Ok(Some(request)) => Ok(request.kind),
             Ok(None) => Err(Err(Status::cancelled(
                 "the worker ended its stream without `close`",
             ))),

@@ -325,7 +325,10 @@ impl AttachStream {
                 let why = "was already sent; open another stream for another session";
                 malformed(Malformed::new("open", why))
             }
-            None => malformed(Malformed::missing("kind")),
+            None => {
+                guard.abandon();
+                malformed(Malformed::missing("kind"))
+            }
         }
     }
 

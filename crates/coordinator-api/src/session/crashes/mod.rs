@@ -66,6 +66,8 @@ struct State {
 /// How a session lost its stream.
 enum Loss {
     Broken(Connection),
+    /// The process lives on, and has reported the crash itself.
+    Abandoned,
     WithPreviousLeader,
 }
 
@@ -107,6 +109,10 @@ impl CrashDetector {
 
     pub(super) fn on_stream_broken(self: &Arc<Self>, session: LeaseId, connection: Connection) {
         self.start_check(session, Loss::Broken(connection));
+    }
+
+    pub(super) fn on_abandoned(self: &Arc<Self>, session: LeaseId) {
+        self.start_check(session, Loss::Abandoned);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -165,7 +171,8 @@ impl CrashDetector {
             .capacity;
         let process = stored
             .get(PROCESS_CAPACITY)
-            .or(stored.get(CLIENT_PROCESS_CAPACITY));
+            .or(stored.get(CLIENT_PROCESS_CAPACITY))
+            .filter(|_| !matches!(loss, Loss::Abandoned));
         let mut state = self.lock();
         if self.registry.has_stream(session) {
             return None;
@@ -202,7 +209,7 @@ impl CrashDetector {
     ) -> Option<()> {
         // Every break counts for the guard, because a proxy also carries forwarded streams. A change of leader ends
         // all streams, so then only the apparent crashes count.
-        let is_break = matches!(loss, Loss::Broken(_));
+        let is_break = !matches!(loss, Loss::WithPreviousLeader);
         if is_break {
             self.guard_against_proxy_restart(session)?;
         }
@@ -257,6 +264,7 @@ impl CrashDetector {
         process: Option<&mut watch::Receiver<Process>>,
     ) -> Option<()> {
         let (closed_at, last, own) = match (process, loss) {
+            (_, Loss::Abandoned) => return Some(()),
             (Some(process), _) => {
                 let close = process
                     .wait_for(|now| now.closed.is_some())
@@ -266,8 +274,8 @@ impl CrashDetector {
                     .clone()?;
                 let own = match loss {
                     Loss::Broken(connection) => connection.clone(),
-                    Loss::WithPreviousLeader if close.stream_age < STREAM_AGE_MIN => return None,
-                    Loss::WithPreviousLeader => close.connection.clone(),
+                    _ if close.stream_age < STREAM_AGE_MIN => return None,
+                    _ => close.connection.clone(),
                 };
                 (close.at, close.connection, own)
             }
