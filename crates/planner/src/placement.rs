@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use quorate_coordinator::{
     CollectionId, Fault, UnassignedWork, WorkCommand, WorkItemId, WorkKind, WorkState,
 };
+use quorate_types::LogTime;
 
 use crate::context::Context;
 use crate::selection::Choice;
@@ -17,6 +18,11 @@ use crate::{apart, containment, verdicts};
 const RETRIES_PER_SECOND: u64 = 5_000;
 const REFUSED_MAX: u32 = 64;
 const LOOKAHEAD_MAX: usize = 16;
+/// More workers are likely to follow a pool's first one. So for `START_MS`, a worker's share of the items that
+/// have waited for them is limited. It begins at `FIRST_SHARE`, and doubles in each `DOUBLING_MS`.
+const START_MS: u64 = 9_500;
+const FIRST_SHARE: u64 = 64;
+const DOUBLING_MS: u64 = 2_000;
 
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
     let (image, now, mut refused) = (context.image, context.now, 0);
@@ -24,6 +30,8 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         state.retries = (now.0 / 1_000, 0);
     }
     let mut last = state.placement_cursors.remove(&kind);
+    let workers = context.workers.live.iter().filter(|_| state.is_pool);
+    let first_joined_at = workers.map(|worker| worker.profile.opened_at).min();
     let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
     for (examined, item) in image.unassigned_work_after(kind, last).enumerate() {
         if !context.can_add_move() {
@@ -64,9 +72,13 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             continue;
         }
 
+        let share = first_joined_at
+            .filter(|at| item.free_at < *at)
+            .map_or(u64::MAX, |at| starting_share(at, now));
         match choose(context, state, item.work, &work_state) {
             Choice::WaitUntil(time) => context.run_again_at(time),
             Choice::Worker(to) if kind.is_task() && yields_slot(context, item, &work_state, to) => {}
+            Choice::Worker(to) if context.workers.live[to].count(kind) >= share => return,
             Choice::Worker(to) => {
                 context.assign(item.work, None, to, work_state.weight);
                 state.retries.1 += u64::from(item.lane > 0);
@@ -87,6 +99,13 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             // No worker can accept this item, so no worker can accept other items of its kind.
             Choice::NoWorker => return,
         }
+    }
+}
+
+fn starting_share(first_joined_at: LogTime, now: LogTime) -> u64 {
+    match now.0.saturating_sub(first_joined_at.0) {
+        START_MS.. => u64::MAX,
+        age_ms => FIRST_SHARE << (age_ms / DOUBLING_MS),
     }
 }
 

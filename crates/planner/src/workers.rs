@@ -301,7 +301,6 @@ impl Workers {
             let mut crashed: Vec<_> = departed.iter().filter(|faults| faults.kind == *kind).collect();
             crashed.sort_by_key(|faults| faults.failed_at);
             let [first, .., last] = crashed[..] else { continue };
-            let trial_at = backoff_end(last.failed_at, crashed.len() as u32, 1_000, 60_000);
             for worker in self
                 .live
                 .iter_mut()
@@ -310,7 +309,9 @@ impl Workers {
                 let is_newcomer =
                     worker.profile.opened_at.0.saturating_add(worker.profile.ttl_ms) >= first.failed_at.0;
                 if is_newcomer && worker.working_ms(self.now) < last.proof_ms {
-                    worker.doubted_until = Some(trial_at);
+                    // A worker that was already running at a crash is not its successor, so its wait does not restart.
+                    let since = last.failed_at.min(worker.profile.opened_at);
+                    worker.doubted_until = Some(backoff_end(since, crashed.len() as u32, 1_000, 60_000));
                     worker.predecessor_had_worked = last.had_worked;
                 }
             }

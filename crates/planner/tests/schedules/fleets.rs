@@ -144,3 +144,63 @@ fn standbys_in_a_large_pool_find_the_only_worker_in_another_zone() {
     assert!(world.within(5_000, has_standbys(30)));
     assert_eq!(world.standbys()[99], 30);
 }
+
+/// A pool whose only worker has left, and whose items load in half a second.
+fn without_workers(count: usize) -> World<Real> {
+    let setup = Setup {
+        load_ms: 500,
+        restart_ms: 600_000,
+        ..setup(1, count)
+    };
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup);
+    world.apply(Event::Kill(0));
+    world.run(5_000);
+    world
+}
+
+#[test]
+fn the_first_worker_of_a_fleet_does_not_get_the_whole_pool() {
+    let mut world = without_workers(1_000);
+    for _ in 0..25 {
+        world.apply(Event::Start(None));
+        world.run(200);
+        assert!(
+            world.counts().iter().all(|count| *count <= 128),
+            "{:?}",
+            world.counts()
+        );
+    }
+    assert!(world.within(60_000, all_run));
+}
+
+#[test]
+fn a_lone_worker_gets_a_small_pool_at_once_and_any_within_ten_seconds() {
+    for (count, delay_ms) in [(64, 0), (2_100, 10_000)] {
+        let mut world = without_workers(count);
+        world.apply(Event::Start(None));
+        assert!(world.within(delay_ms + 600, all_run), "{count}");
+    }
+}
+
+#[test]
+fn replacements_get_items_while_other_workers_keep_dying() {
+    let mut world = start(
+        Setup {
+            renames: true,
+            ..setup(30, 300)
+        },
+        0,
+    );
+    world.run(92_000);
+    (0..7).for_each(|index| world.apply(Event::Kill(index)));
+    for index in 7..11 {
+        world.run(40_000);
+        world.apply(Event::Kill(index));
+    }
+    world.run(5_000);
+    assert!(
+        world.counts()[..7].iter().all(|count| *count >= 5),
+        "{:?}",
+        world.counts()
+    );
+}
