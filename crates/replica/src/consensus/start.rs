@@ -124,7 +124,7 @@ impl ConsensusSetup<'_> {
             members: self.members.subscribe(),
             disk_waits: disk_waits.clone(),
             quiet_periods: quiet_periods.clone(),
-            log_end: log.watch_last_index(),
+            log: log.clone(),
         };
         let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;

@@ -64,7 +64,7 @@ impl RaftLog {
     }
 
     /// Entries of `[from, to)`, at least one if there is one, and about `bytes_max` of payload at most.
-    async fn read_page(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    pub(crate) async fn read_page(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let entries = self
             .store
             .read(from, to, bytes_max)

@@ -34,6 +34,7 @@ use super::commit_delay::CommitDelay;
 use super::peers::{Peer, Peers};
 use super::snapshot::OutgoingSnapshot;
 use super::{convert, wire};
+use crate::consensus::raft::log::RaftLog;
 use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::disk_waits::DiskWaitTracker;
 use crate::consensus::raft::workarounds::quiet_periods::QuietPeriods;
@@ -53,8 +54,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) disk_waits: DiskWaitTracker,
     pub(crate) quiet_periods: QuietPeriods,
-    /// The index of the entry that was appended last.
-    pub(crate) log_end: watch::Receiver<u64>,
+    pub(crate) log: RaftLog,
 }
 
 impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
@@ -200,7 +200,7 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let Some(first) = input.next().await else {
+            let Some(mut first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
             let sender = first.vote.leader_id;
@@ -222,12 +222,18 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 self.network.quiet_periods.record_response(node);
                 return Ok(stream::iter([Ok(response)]).boxed() as BoxStream<'s, _>);
             }
+            let log = &self.network.log;
+            let read_page = |from, to, bytes_max| log.read_page(from, to, bytes_max);
+            let extended = match peer.voter_log() {
+                Some(voter_log) => voter_log.add_missing_entries(read_page, &mut first).await,
+                None => None,
+            };
             let next = stream::iter(next.flatten());
             // A stream that probes the follower's log must end at once after its only request.
             peer.set_commit_can_wait(false);
             let abandoned = CancellationToken::new();
             let delay = CommitDelay {
-                log_end: self.network.log_end.clone(),
+                log_end: self.network.log.watch_last_index(),
                 can_wait: peer.commit_can_wait(),
                 needed: Arc::clone(&peer.commit_needed),
                 abandoned: abandoned.clone(),
@@ -244,7 +250,9 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
                 quiet_periods.record_response(node);
                 peer.set_commit_can_wait(response.commit_can_wait);
                 let mut result = convert::from_append_result(response).map_err(unreachable)?;
-                if let Some(voter_log) = peer.voter_log() {
+                if let Some(voter_log) = extended {
+                    voter_log.restate_conflict(&mut result);
+                } else if let Some(voter_log) = peer.voter_log() {
                     voter_log.add_hint(sender, &mut result);
                 }
                 Ok(uncast_votes::in_append_result(sender, result))

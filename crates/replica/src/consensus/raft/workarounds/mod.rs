@@ -5,7 +5,7 @@
 //! |---|---|
 //! | An append from Quorate 0.5.0 or earlier can carry a later leader's commit position | [`commit_term`] |
 //! | A leader does not step down for a higher vote that names it | [`uncast_votes`] |
-//! | Without a conflict hint, a new leader bisects a lagging follower's log | [`voter_log`] |
+//! | A new leader ignores where a voter's log ends, and bisects it | [`voter_log`] |
 //! | The log is purged by entry count only, and a peer that hangs prevents every purge | [`log_size`] |
 //! | A proposer is not told when its entries are appended | [`submit`] |
 //! | A heartbeat's response waits whenever openraft waits for the disk | [`heartbeats`] |

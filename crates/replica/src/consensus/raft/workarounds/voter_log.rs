@@ -4,11 +4,19 @@
 //! follower's log at one round trip per step, unless the response has a hint. The peer protocol carries no
 //! hints, but a granted vote names the voter's last entry, which serves as one.
 //!
-//! A hint acknowledges nothing: it only chooses the next append, which the follower checks as usual.
+//! A voter usually lacks only the few entries that were in flight. The first append then carries those too, and no
+//! conflict costs a round trip. The vote acknowledges nothing: the follower checks each append as usual.
 
-use openraft::raft::{AppendError, AppendResult, ConflictHint, VoteRequest, VoteResponse};
+use std::io;
 
-use crate::consensus::raft::types::{LeaderId, LogId, TypeConfig};
+use openraft::EntryPayload;
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, VoteRequest, VoteResponse,
+};
+
+use crate::consensus::raft::types::{Entry, LeaderId, LogId, TypeConfig};
+
+const MISSING_BYTES_MAX: usize = 256 << 10;
 
 /// What a granted vote shows of the voter's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +38,56 @@ impl VoterLog {
             candidates_last,
             voters_last,
         })
+    }
+
+    /// Puts the entries that the voter lacks before the leader's first entry. Returns `None` if `request` is unchanged.
+    pub(crate) async fn add_missing_entries<Page: Future<Output = io::Result<Vec<Entry>>>>(
+        self,
+        read_page: impl FnOnce(u64, u64, usize) -> Page,
+        request: &mut AppendEntriesRequest<TypeConfig>,
+    ) -> Option<Self> {
+        let is_first =
+            (request.vote.leader_id, request.prev_log_id) == (self.candidate, Some(self.candidates_last));
+        if !is_first
+            || !matches!(
+                request.entries[..],
+                [Entry {
+                    payload: EntryPayload::Blank,
+                    ..
+                }]
+            )
+            || !self.has_one_writer()
+        {
+            return None;
+        }
+        let (from, to) = (self.voters_last.index + 1, self.candidates_last.index + 1);
+        let mut entries = read_page(from, to, MISSING_BYTES_MAX).await.ok()?;
+        if !self.lacks_exactly(entries.iter().map(|entry| entry.log_id)) {
+            return None;
+        }
+        entries.append(&mut request.entries);
+        (request.prev_log_id, request.entries) = (Some(self.voters_last), entries);
+        Some(self)
+    }
+
+    /// If one leader wrote both last entries, the voter's log is a prefix of the candidate's.
+    fn has_one_writer(&self) -> bool {
+        self.voters_last.leader_id == self.candidates_last.leader_id
+    }
+
+    /// The log may have been purged or overwritten since the election, but an id determines its entry.
+    fn lacks_exactly(&self, ids: impl Iterator<Item = LogId>) -> bool {
+        let missing = self.voters_last.index + 1..=self.candidates_last.index;
+        ids.eq(missing.map(|index| LogId::new(self.candidates_last.leader_id, index)))
+    }
+
+    /// Restates a conflict of the extended request for the request that openraft made. A log that lacks an entry lacks all later ones.
+    pub(crate) fn restate_conflict(&self, result: &mut AppendResult<TypeConfig>) {
+        if let Err(AppendError::Conflict { log_id, .. }) = result
+            && *log_id == self.voters_last
+        {
+            *log_id = self.candidates_last;
+        }
     }
 
     /// Adds the hint if `result` rejects the first append of `leader`. Later appends change the voter's log.
@@ -71,6 +129,35 @@ mod tests {
         assert_eq!(voter_log(7, 90, true), None);
         assert_eq!(voter_log(7, 80, false), None);
         assert_eq!(voter_log(8, 80, true), None);
+    }
+
+    #[test]
+    fn only_the_complete_missing_entries_of_one_leader_are_added() {
+        let voter_log = voter_log(7, 88, true).expect("a lagging voter");
+        let foreign = |term, index| LogId::new(vote(term).leader_id, index);
+        for (ids, want) in [
+            (vec![entry(89), entry(90)], true),
+            (vec![entry(89)], false),
+            (vec![entry(90)], false),
+            (vec![entry(89), foreign(8, 90)], false),
+        ] {
+            assert_eq!(voter_log.lacks_exactly(ids.iter().copied()), want, "{ids:?}");
+        }
+        let diverged = VoterLog {
+            voters_last: foreign(5, 88),
+            ..voter_log
+        };
+        assert!(voter_log.has_one_writer() && !diverged.has_one_writer());
+
+        let conflict = |index| {
+            Err(AppendError::Conflict {
+                log_id: entry(index),
+                hint: None,
+            })
+        };
+        let mut result = conflict(88);
+        voter_log.restate_conflict(&mut result);
+        assert_eq!(result, conflict(90));
     }
 
     #[test]
