@@ -35,6 +35,7 @@ mod proxy;
 mod quota;
 mod relay;
 mod restart;
+mod round_trips;
 mod routes;
 mod search;
 mod support;

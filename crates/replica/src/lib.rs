@@ -60,6 +60,7 @@ pub use replica::bootstrap::repair::may_repair;
 pub use replica::forwarding::{accept_call_connections, dial_for_calls};
 pub use replica::handle::{Replica, StaleRead};
 pub use replica::leader_priority::{decline_leadership, leader_priorities};
+pub use replica::recent_lead::wait_for_recent_lead;
 pub use replica::reports::ReportError;
 pub use replica::session_evidence::{
     record_clients_served, restore_session_ttl, subscribe_to_expiries, watch_without_limit,

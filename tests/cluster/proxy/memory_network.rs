@@ -12,7 +12,7 @@ use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, connect_lazy};
 use quorate_proxy::{Proxy, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::transport::{Channel, Endpoint};
 
 pub(super) const PROXY: &str = "127.0.0.1:3000";
@@ -48,17 +48,27 @@ struct State {
     connections: usize,
     lookup_delay: Duration,
     fault: Option<Fault>,
+    dropped: Option<(Option<u8>, SocketAddr)>,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct MemoryNetwork {
     state: Arc<Mutex<State>>,
     host: Option<u8>,
+    /// The time that bytes, closes and dials need in each direction, on all ports.
+    latency: Duration,
 }
 
 impl MemoryNetwork {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
+    }
+
+    pub(crate) fn with_round_trip(round_trip: Duration) -> Self {
+        Self {
+            latency: round_trip / 2,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn on_host(&self, host: u8) -> Self {
@@ -81,12 +91,17 @@ impl MemoryNetwork {
         self.state().fault = Some(Box::new(fault));
     }
 
+    /// Drops what the host `from` sends to the peer port of `to` from now on. It needs a latency.
+    pub(crate) fn drop_peer_traffic(&self, from: u8, to: u8) {
+        self.state().dropped = Some((Some(from), SocketAddr::from(([127, 0, 1, to], 2380))));
+    }
+
     pub(crate) fn last_connection(&self) -> usize {
         self.state().connections
     }
 
     /// Starts a cluster on consecutive hosts. A replica takes over the address of an earlier one.
-    pub(super) async fn cluster(
+    pub(crate) async fn cluster(
         &self,
         names: &[&str],
         first_host: u8,
@@ -192,6 +207,39 @@ impl MemoryNetwork {
     }
 }
 
+/// Unlike [`Action::Delay`], this does not hold up the packets that follow.
+async fn delay(
+    mut from: ReadHalf<DuplexStream>,
+    mut to: WriteHalf<DuplexStream>,
+    latency: Duration,
+    is_dropped: impl Fn() -> bool + Send + 'static,
+) {
+    let (sender, mut in_flight) = unbounded_channel();
+    tokio::spawn(async move {
+        let mut buffer = vec![0; PACKET_BYTES_MAX];
+        loop {
+            let length = from.read(&mut buffer).await.unwrap_or(0);
+            if length > 0 && is_dropped() {
+                continue;
+            }
+            if sender
+                .send((Instant::now() + latency, buffer[..length].to_vec()))
+                .is_err()
+                || length == 0
+            {
+                return;
+            }
+        }
+    });
+    while let Some((due, bytes)) = in_flight.recv().await {
+        sleep_until(due).await;
+        if to.write_all(&bytes).await.is_err() {
+            break;
+        }
+    }
+    let _ = to.shutdown().await;
+}
+
 impl Network for MemoryNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         let (name, port) = address.rsplit_once(':').unwrap();
@@ -226,6 +274,15 @@ impl Network for MemoryNetwork {
                 let (client, server) = (split(std::mem::replace(&mut far, outer)), split(inner));
                 tokio::spawn(self.clone().relay(link, client.0, server.1));
                 tokio::spawn(self.clone().relay(link, server.0, client.1));
+            }
+            if !self.latency.is_zero() {
+                sleep(2 * self.latency).await;
+                let (inner, outer) = duplex(PACKET_BYTES_MAX);
+                let (client, server) = (split(std::mem::replace(&mut far, outer)), split(inner));
+                let own = self.clone();
+                let is_dropped = move || own.state().dropped == Some((own.host, socket));
+                tokio::spawn(delay(client.0, server.1, self.latency, is_dropped));
+                tokio::spawn(delay(server.0, client.1, self.latency, || false));
             }
             let accepted = self
                 .state()

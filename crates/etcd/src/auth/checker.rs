@@ -6,13 +6,14 @@ use std::time::Duration;
 use quorate_host::{BoxFuture, Clock};
 use quorate_kv::{KvAuthError, KvRequirement};
 use quorate_machine::StateImage;
-use quorate_replica::Replica;
+use quorate_replica::{Replica, wait_for_recent_lead};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tower::util::MapRequestLayer;
 
 use super::credentials::Credentials;
+use super::freshness::BARRIER_VALID_FOR;
 use super::guard::AuthGuard;
 use crate::rejection::Denied;
 
@@ -78,15 +79,16 @@ impl TokenChecker {
     ) -> BoxFuture<'_, Result<(), Denied>> {
         let credentials = Credentials::of(metadata);
         Box::pin(async move {
-            self.guard
-                .require_in_recent_state(
-                    &self.replica,
-                    &credentials,
-                    &KvRequirement::Authenticated,
-                    deadline,
-                )
-                .await
-                .map_err(|denied| self.prompt_for_login(&credentials, denied))
+            let (replica, need) = (&self.replica, &KvRequirement::Authenticated);
+            // A new leader's first commit confirms its state a round trip before a barrier would.
+            let checked = tokio::select! {
+                biased;
+                Some(()) = wait_for_recent_lead(replica, BARRIER_VALID_FOR) => {
+                    self.guard.require_local(replica, &credentials, need, deadline).await
+                }
+                checked = self.guard.require_in_recent_state(replica, &credentials, need, deadline) => checked,
+            };
+            checked.map_err(|denied| self.prompt_for_login(&credentials, denied))
         })
     }
 

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::type_config::alias::SerdeInstantOf;
-use openraft::{ReadPolicy, ServerState};
+use openraft::{Instant as _, ReadPolicy, ServerState};
 use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId, Position, Term};
 use tokio::sync::{Mutex, mpsc, watch};
@@ -135,6 +136,28 @@ impl Consensus {
             if data.changed().await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// Waits until this replica leads, has applied an entry of its term, and a majority has acknowledged a request that
+    /// it sent within `age`. Returns `None` if Raft stops.
+    pub(crate) async fn wait_for_recent_majority(&self, age: Duration) -> Option<()> {
+        let mut metrics = self.raft.metrics();
+        loop {
+            {
+                let now = metrics.borrow_and_update();
+                if now.state == ServerState::Leader
+                    && now
+                        .last_applied
+                        .is_some_and(|applied| applied.leader_id == now.vote.leader_id)
+                    && now
+                        .last_quorum_acked
+                        .is_some_and(|sent_at| sent_at.elapsed() < age)
+                {
+                    return Some(());
+                }
+            }
+            metrics.changed().await.ok()?;
         }
     }
 

@@ -16,6 +16,7 @@ mod leases;
 mod lifecycle;
 mod memory;
 mod peer_server;
+pub(crate) mod recent_lead;
 pub(crate) mod reports;
 pub(crate) mod session_evidence;
 mod start;
