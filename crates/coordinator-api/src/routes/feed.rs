@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use prost::bytes::Bytes;
 use quorate_coordinator::PoolView;
+use quorate_machine::StateImage;
 use quorate_replica::{Replica, Unavailable, Watcher};
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
@@ -146,17 +147,24 @@ impl Feed {
 
     async fn rebuild(&self, replica: &Replica, name: &str) -> Option<Watcher> {
         let (cluster, _) = replica.identity()?;
-        let (revision, pool) = replica
-            .stale_image()
-            .map(|image| (image.revision(), image.pool(name)))
-            .ok()?;
+        let image = replica.stale_image().ok()?;
+        let (revision, pool) = (image.revision(), image.pool(name));
         let watcher = replica.watch(revision.next()).ok()?;
+        // A reader may be half-way through an earlier table, whose order differs, and must then start again.
+        let is_first = self.revision.borrow().is_none();
+        let floor = if is_first {
+            last_change(&image, name).await
+        } else {
+            revision.0
+        };
+        drop(image);
         let keys = pool
             .iter()
             .flat_map(|pool| pool.keys())
             .map(|key| (key, false))
             .collect();
-        let table = Table::new(cluster.to_bytes().to_vec(), revision.0, updates(pool, keys).await);
+        let mut table = Table::new(cluster.to_bytes().to_vec(), floor, updates(pool, keys).await);
+        table.advance(revision.0, Vec::new());
         *lock(&self.table) = table;
         self.revision.send_replace(Some(revision.0));
         self.changed.send_replace(());
@@ -194,6 +202,24 @@ impl Feed {
         }
         Some(())
     }
+}
+
+/// The earliest revision after which the pool's routes are known not to have changed.
+async fn last_change(image: &StateImage, name: &str) -> u64 {
+    let (pool, oldest) = (image.pool(name), image.history_floor());
+    let Ok(history) = image.history(oldest) else {
+        return image.revision().0;
+    };
+    for set in Vec::from_iter(history).into_iter().rev() {
+        let is_rerouted = pool
+            .as_ref()
+            .is_some_and(|pool| !pool.rerouted_keys(&set).is_empty());
+        if is_rerouted || PoolView::is_created_or_deleted(name, &set) {
+            return set.revision.0;
+        }
+        consume_budget().await;
+    }
+    oldest.0.saturating_sub(1)
 }
 
 /// Reads the routes of the keys, each of which comes with its [`Update::skips_states`].

@@ -113,6 +113,36 @@ async fn a_caller_follows_an_item_from_its_creation_to_its_deletion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_table_sends_a_snapshot_only_to_a_reader_that_has_missed_a_change() {
+    let (cluster, client) = start(3).await;
+    client
+        .pool("p")
+        .put_all(["kept", "old"].map(|key| (key, "", 1)))
+        .await
+        .unwrap();
+    let first = receive(&mut watch(&cluster, 0, &[], None).await.unwrap()).await;
+    let resume_at = async |number| {
+        client
+            .pool("q")
+            .put(&format!("foreign-{number}"), "", 1)
+            .await
+            .unwrap();
+        cluster.wait_until_idle().await;
+        watch(&cluster, number, &[], None).await.unwrap();
+        receive(&mut watch(&cluster, number, &first.position, None).await.unwrap()).await
+    };
+    let unchanged = resume_at(1).await;
+    assert!(
+        !unchanged.snapshot && unchanged.unserved.is_empty(),
+        "{unchanged:?}"
+    );
+    client.pool("p").delete("old").await.unwrap();
+    let changed = resume_at(2).await;
+    assert!(changed.snapshot && changed.unserved == ["kept"], "{changed:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_resumes_with_only_the_changes_and_never_goes_back() {
     let (mut cluster, client) = start(3).await;
     let pool = client.pool("p");
