@@ -74,7 +74,7 @@ func TestAPromotedCopyIsReadyOnlyWhenItsHandlerSaysSo(t *testing.T) {
 	equal(t, owned.Token, 2)
 	equal(t, string(owned.Payload), "p")
 	c.expect(wire.RunReport_STATE_LOADING, 2)
-	c.reportAll()
+	c.reportAll(nil)
 	c.expect(wire.RunReport_STATE_STARTED, 2)
 	owned.Ready()
 	c.expect(wire.RunReport_STATE_READY, 2)

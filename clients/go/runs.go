@@ -278,14 +278,6 @@ func (t *runTable) nextReport() *wire.RunReport {
 	return nil
 }
 
-func (t *runTable) reportAll() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range t.runs {
-		r.set(r.state)
-	}
-}
-
 // extend sets the deadline of rule 6.
 func (t *runTable) extend(deadline time.Time) {
 	t.mu.Lock()

@@ -52,6 +52,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 	if err != nil {
 		return err
 	}
+	var offer *wire.RunOrder
 	for {
 		response := &wire.JoinPoolResponse{}
 		if err := stream.RecvMsg(response); err != nil {
@@ -69,7 +70,10 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 			s.isOpen = true
 			s.opened.Store(response.Opened)
 			s.renewed(response.Opened.ResumeWithinMs)
-			s.runs.reportAll()
+			if confirmation := s.runs.reportAll(offer); confirmation != nil {
+				// RecvMsg returns the error of a failed send.
+				_ = stream.SendMsg(&wire.JoinPoolRequest{Report: confirmation})
+			}
 			s.connected.Store(true)
 			defer s.connected.Store(false)
 			spawn(&tasks, func() { s.send(ctx, stream, due) })
@@ -77,6 +81,8 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 			if took := s.renewed(response.KeptAlive.ResumeWithinMs); took < s.TTL/keepaliveDivisor {
 				s.replacements.Store(0)
 			}
+		case !s.isOpen:
+			offer = response.Order
 		case response.Order != nil:
 			// The entry must stay, or a delayed RUN on the replacement would start it again.
 			if own.isReplaced.Load() && response.Order.Action == wire.RunOrder_ACTION_FORGET {
@@ -95,7 +101,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 }
 
 func (s *sessionStream) open(ctx context.Context) (grpc.ClientStream, error) {
-	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID)
+	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID, "quorate-digest", "1")
 	if s.prepares {
 		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-prepares", "1", "quorate-reports-takeover", "1")
 	}

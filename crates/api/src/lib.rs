@@ -6,6 +6,7 @@
 mod body;
 mod codec;
 mod detail;
+mod digest;
 #[cfg(test)]
 mod tests;
 mod timeout;
@@ -13,6 +14,7 @@ mod timeout;
 pub use body::ChunkedBody;
 pub use codec::{BytesCodec, SmallBufferCodec, decode_error_status};
 pub use detail::{DetailError, decode_detail, decode_status, encode_status, overloaded, status_with_detail};
+pub use digest::digest_of_runs;
 pub use timeout::grpc_timeout;
 
 /// Messages, clients and servers of package `quorate.v1`.

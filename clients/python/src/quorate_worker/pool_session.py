@@ -37,12 +37,16 @@ class Outbox:
         self._window, self._orders_read, self._last_receipt = window, 0, 0
         self.changed = asyncio.Event()
         self.opened = self.ended = self._keepalive_due = False
+        self.confirmation: RunReport | None = None
 
     async def requests(self, opening: JoinPoolRequest, renewals: Renewals) -> AsyncIterator[JoinPoolRequest]:
         self._schedule_keepalive()
         yield opening
         leaving_sent = 0
         while not self.ended:
+            if confirmation := self.confirmation:
+                self.confirmation = None
+                yield JoinPoolRequest(report=confirmation)
             # A report follows if there is one: two keepalives in a row tell the leader that it has all reports.
             if self.opened and self._keepalive_due:
                 self._schedule_keepalive()
@@ -161,7 +165,7 @@ class PoolSession:
         """Runs one stream. Returns whether the session has ended, or raises if another stream should follow."""
         if attachment.is_replaced:
             return False
-        headers = (*headers, of_process(), *self._headers)
+        headers = (*headers, of_process(), ("quorate-digest", "1"), *self._headers)
         former_id, self._leader_id = self._leader_id, route.node_id
         # Workers spread their reconnects, unless that uses up a deadline.
         if route.node_id != former_id and not self._opening.open.strict:
@@ -175,18 +179,21 @@ class PoolSession:
         outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
         watching = asyncio.create_task(self._report_silence(renewals, attachment))
+        digest: int | None = None
         try:
             async for response in stream:
                 renewals.on_message()
                 match response.WhichOneof("kind"):
                     case "opened":
-                        self._switch_to(attachment, outbox, response.opened)
+                        self._switch_to(attachment, outbox, response.opened, digest)
                         self._renewed(renewals.on_renewed(), response.opened.resume_within_ms)
                     case "kept_alive":
                         sent_at = renewals.on_renewed()
                         self._renewed(sent_at, response.kept_alive.resume_within_ms)
                         if asyncio.get_running_loop().time() - sent_at < interval:
                             self._replacements = 0
+                    case "order" if not outbox.opened:
+                        digest = response.order.token
                     case "order":
                         # The entry must stay, or a delayed RUN on the replacement would start it again.
                         if attachment.is_replaced and response.order.action == RunOrder.ACTION_FORGET:
@@ -212,7 +219,7 @@ class PoolSession:
             outbox.end()
         raise ConnectionError("the stream ended")
 
-    def _switch_to(self, attachment: Attachment, outbox: Outbox, opened: SessionOpened) -> None:
+    def _switch_to(self, attachment: Attachment, outbox: Outbox, opened: SessionOpened, digest: int | None) -> None:
         # From here on, the older stream must neither obey an order nor take a report.
         if attachment.older:
             attachment.older.cancel()
@@ -220,7 +227,7 @@ class PoolSession:
             self._outbox.end()
         self._opening.open.session_id, self._opening.open.epoch = opened.session_id, opened.epoch
         self._outbox, outbox.opened = outbox, True
-        self.runs.report_all()
+        outbox.confirmation = self.runs.report_all(digest)
         outbox.changed.set()
 
     async def _report_silence(self, renewals: Renewals, attachment: Attachment) -> None:

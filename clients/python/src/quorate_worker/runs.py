@@ -1,6 +1,7 @@
 """Runs one task for each item of a pool. The rules are those of pool.proto."""
 
 import asyncio
+import hashlib
 import logging
 import math
 import time
@@ -64,6 +65,10 @@ class Run:
         self._task: asyncio.Task[None] | None = None
         self._cancelled = False
         self._stuck_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def is_ready(self) -> bool:
+        return self._state == RunReport.STATE_READY
 
     @property
     def is_working(self) -> bool:
@@ -164,9 +169,20 @@ class RunTable:
         self._unreported[run] = None
         self._on_report()
 
-    def report_all(self) -> None:
+    def report_all(self, digest: int | None = None) -> RunReport | None:
+        """Leaves out the ready runs if they have the leader's `digest`, and then returns one report for them all."""
+        is_confirmed = digest is not None and digest == self._digest()
         for run in self._runs.values():
-            self.report(run)
+            if not (is_confirmed and run.is_ready):
+                self.report(run)
+        return RunReport(state=RunReport.STATE_READY, token=digest or 0) if is_confirmed else None
+
+    def _digest(self) -> int:
+        digest = 0
+        for (key, token), run in self._runs.items():
+            if run.is_ready:
+                digest ^= int.from_bytes(hashlib.sha256(token.to_bytes(8) + key.encode()).digest()[:8])
+        return digest
 
     def next_report(self) -> RunReport | None:
         while self._unreported:

@@ -20,7 +20,10 @@ use crate::topology::Topology;
 
 pub(super) enum Event {
     /// A new stream is open, and takes these requests.
-    Opened(UnboundedSender<Option<RequestKind>>),
+    Opened {
+        requests: UnboundedSender<Option<RequestKind>>,
+        digest: Option<u64>,
+    },
     /// The leader has renewed a strict worker's session for a request that was sent at this time.
     Renewed(Instant),
     Order(v1::RunOrder),
@@ -84,7 +87,10 @@ impl Connection {
             let connected = monitor.mark_connected();
             self.timer.on_opened();
             self.on_renewed(stream.sent_at);
-            self.emit(Event::Opened(stream.requests.clone()));
+            self.emit(Event::Opened {
+                requests: stream.requests.clone(),
+                digest: stream.digest,
+            });
             let served = router.run_attempt(&route, self.serve(topology, stream)).await;
             let connected = matches!(served, AttemptResult::Completed(Ok(()))).then_some(connected);
             if let AttemptResult::Completed(Err(end)) = served {

@@ -79,7 +79,11 @@ async fn a_promoted_copy_is_ready_only_when_its_handler_says_so() {
     assert_eq!((item.token, &item.payload[..]), (2, &b"p"[..]));
     assert_eq!(test.report().await, Some((2, State::Loading)));
     assert_eq!(test.report().await, None);
-    let table: Vec<_> = test.runs.reports().map(|run| (run.token, run.state())).collect();
+    let table: Vec<_> = test
+        .runs
+        .reports(None)
+        .map(|run| (run.token, run.state()))
+        .collect();
     assert_eq!(table, [(2, State::Started)]);
     let before = Instant::now();
     item.ready();

@@ -99,11 +99,11 @@ impl Driver {
 
     async fn on_event(&mut self, event: Event) -> Result<(), Error> {
         match event {
-            Event::Opened(requests) => {
+            Event::Opened { requests, digest } => {
                 self.requests = Some(requests);
                 let _ = self.joined.send_replace(Ok(()));
                 self.runs
-                    .reports()
+                    .reports(digest)
                     .for_each(|report| self.send(RequestKind::Report(report)));
                 self.pursue_goal().await?;
             }

@@ -32,6 +32,8 @@ pub(super) struct PoolStream {
     /// When the last `open` or keepalive was sent.
     pub(super) sent_at: Instant,
     pub(super) resume_within: Duration,
+    /// The digest of the runs that the cluster has as ready, if the leader has sent it.
+    pub(super) digest: Option<u64>,
 }
 
 pub(super) enum StreamEnd {
@@ -129,7 +131,8 @@ impl Opener {
         let (requests, outgoing) = unbounded_channel();
         let _ = requests.send(Some(RequestKind::Open(self.open.clone())));
         let outgoing = UnboundedReceiverStream::new(outgoing).map(|kind| v1::JoinPoolRequest { kind });
-        let outgoing = Request::from_parts(self.metadata.clone(), Extensions::new(), outgoing);
+        let mut outgoing = Request::from_parts(self.metadata.clone(), Extensions::new(), outgoing);
+        outgoing.metadata_mut().insert("quorate-digest", 1.into());
         let mut client = v1::pools_client::PoolsClient::new(route.transport.clone());
         let opening = lenient_timeout(OPEN_TIMEOUT, async {
             let mut responses = client
@@ -137,10 +140,15 @@ impl Opener {
                 .await
                 .map_err(StreamEnd::Failed)?
                 .into_inner();
-            Ok((receive(&mut responses).await?, responses))
+            Ok(match receive(&mut responses).await? {
+                Some(ResponseKind::Order(digest)) => {
+                    (Some(digest.token), receive(&mut responses).await?, responses)
+                }
+                first => (None, first, responses),
+            })
         });
         let first = topology.report_if_overdue(opening).await;
-        let (first, responses) = first.ok_or_else(|| unavailable("no response in time"))??;
+        let (digest, first, responses) = first.ok_or_else(|| unavailable("no response in time"))??;
         let Some(ResponseKind::Opened(opened)) = first else {
             return Err(unavailable("the first response was not `opened`"));
         };
@@ -150,6 +158,7 @@ impl Opener {
             requests,
             responses,
             sent_at,
+            digest,
             resume_within: Duration::from_millis(opened.resume_within_ms),
         })
     }

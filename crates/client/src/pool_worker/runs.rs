@@ -7,10 +7,10 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use prost::Message;
-use quorate_api::v1;
 use quorate_api::v1::copy_order::Action as CopyAction;
 use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
+use quorate_api::{digest_of_runs, v1};
 use quorate_types::limits::FAILURE_REASON_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
@@ -83,8 +83,20 @@ impl Runs {
         self.is_deadline_handled &= has_passed(Some(deadline));
     }
 
-    pub(super) fn reports(&self) -> impl Iterator<Item = v1::RunReport> {
-        self.table.values().cloned()
+    /// The reports for a new stream. One stands for all ready runs if they have the leader's `digest`.
+    pub(super) fn reports(&self, digest: Option<u64>) -> impl Iterator<Item = v1::RunReport> {
+        let ready = self.table.iter().filter(|(_, run)| run.state() == State::Ready);
+        let confirmed = digest.filter(|digest| *digest == digest_of_runs(ready.map(|(id, _)| id)));
+        let confirmation = confirmed.map(|token| v1::RunReport {
+            state: State::Ready.into(),
+            token,
+            ..Default::default()
+        });
+        let others = self
+            .table
+            .values()
+            .filter(move |run| confirmed.is_none() || run.state() != State::Ready);
+        confirmation.into_iter().chain(others.cloned())
     }
 
     pub(super) fn running(&self) -> usize {

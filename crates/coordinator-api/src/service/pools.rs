@@ -60,6 +60,10 @@ impl v1::pools_server::Pools for Pools {
             zone: labels::zone(request.metadata())
                 .map_err(|rule| status::malformed(Malformed::new("zone", rule)))?,
             window: OrderWindow::from_headers(request.metadata()).map_err(status::malformed)?,
+            takes_digest: request
+                .metadata()
+                .get("quorate-digest")
+                .is_some_and(|value| value == "1"),
             connection: request.extensions().get::<Connection>().cloned(),
             requests: Requests::new(request.into_inner()),
             context: self.context.clone(),

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
-use quorate_api::v1;
 use quorate_api::v1::copy_order::Action as CopyAction;
 use quorate_api::v1::join_pool_response::Kind as ResponseKind;
 use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
+use quorate_api::{digest_of_runs, v1};
 use quorate_coordinator::{
     PoolView, RunReport, Session, WorkCopy, WorkItemId, WorkReport, WorkStatus, WorkerId, WorkerUpdate,
 };
@@ -43,6 +43,14 @@ pub(super) struct PoolOrders {
     entries: BTreeMap<WorkItemId, RunId>,
     /// The copies that the worker has not reported on this stream.
     unconfirmed_copies: BTreeSet<WorkItemId>,
+    /// Kept until the first report.
+    offer: Option<Offer>,
+}
+
+/// The ready runs and copies that the worker may confirm with one report.
+struct Offer {
+    digest: u64,
+    runs: Vec<(WorkItemId, RunId)>,
 }
 
 impl PoolOrders {
@@ -65,11 +73,64 @@ impl PoolOrders {
             reports: BTreeMap::new(),
             sent_since_commit: 0,
             may_be_drained: false,
+            offer: None,
         }
     }
 
     pub(super) fn with_window(self, window: OrderWindow) -> Self {
         Self { window, ..self }
+    }
+
+    /// The order with the digest of what the worker has ready, unless that is nothing.
+    pub(super) fn offer_digest(&mut self, pool: &PoolView) -> Option<v1::RunOrder> {
+        let id = self.session.worker_or_session_id();
+        let runs = self
+            .unconfirmed
+            .iter()
+            .map(|work| (*work, pool.token(&self.session, *work)));
+        let copies = self.unconfirmed_copies.iter().map(|work| {
+            let ready = copy_of(pool, id, *work).filter(|copy| copy.ready);
+            (*work, ready.map(|copy| copy.id))
+        });
+        let runs = runs
+            .chain(copies)
+            .filter_map(|(work, token)| Some((work, (pool.key_of(work)?, token?))));
+        let runs = Vec::from_iter(runs);
+        if runs.is_empty() {
+            return None;
+        }
+        let digest = digest_of_runs(runs.iter().map(|(_, run)| run));
+        self.offer = Some(Offer { digest, runs });
+        Some(order(Action::Forget, String::new(), digest))
+    }
+
+    /// Handles a report that confirms the offered digest. Returns false for any other.
+    pub(super) fn take_confirmation(&mut self, pool: &PoolView, report: &v1::RunReport) -> bool {
+        let is_confirmation = report.key.is_empty() && report.state() == State::Ready;
+        let Some(offer) = self
+            .offer
+            .take()
+            .filter(|offer| is_confirmation && offer.digest == report.token)
+        else {
+            return false;
+        };
+        self.is_reporting = true;
+        for (work, (key, token)) in offer.runs {
+            if self.session.worker.prepares() {
+                // The state may have dropped the entry since the offer, without a `STOP`.
+                self.on_report(
+                    pool,
+                    v1::RunReport {
+                        key,
+                        token,
+                        ..report.clone()
+                    },
+                );
+            } else {
+                self.unconfirmed.remove(&work);
+            }
+        }
+        true
     }
 
     pub(super) fn on_update(&mut self, pool: &PoolView, update: Update) {

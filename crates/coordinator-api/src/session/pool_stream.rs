@@ -40,6 +40,7 @@ pub(crate) struct PoolStream {
     pub(crate) zone: String,
     pub(crate) requests: Requests<v1::JoinPoolRequest>,
     pub(crate) window: OrderWindow,
+    pub(crate) takes_digest: bool,
     pub(crate) connection: Option<Connection>,
     pub(crate) context: ServiceContext,
     pub(crate) registry: Arc<StreamRegistry>,
@@ -51,6 +52,8 @@ struct Joined {
     updates: Subscription,
     orders: PoolOrders,
     probes: Probes,
+    /// Set while `opened` waits behind the digest.
+    opened: Option<v1::SessionOpened>,
 }
 
 impl PoolStream {
@@ -79,6 +82,9 @@ impl PoolStream {
                 status = context.wait_for_stream_end() => Err(Err(status)),
             };
         };
+        if let Some(opened) = joined.opened.take() {
+            return Ok(ResponseKind::Opened(opened));
+        }
         tokio::select! {
             biased;
             hint = context.wait_for_other_leader() => Err(Ok(leader_changed(Some(hint)))),
@@ -110,7 +116,8 @@ impl PoolStream {
         self.crashes.on_stream_opened(id);
         let pool = self.pool(id)?;
         let session = pool.session(id).ok_or_else(fenced)?;
-        *joined = Some(Joined {
+        let joined = joined.insert(Joined {
+            opened: None,
             probes: registration.accept_probes(),
             guard: SessionGuard {
                 registration,
@@ -127,13 +134,20 @@ impl PoolStream {
             ),
             orders: PoolOrders::new(&pool, session).with_window(self.window),
         });
-        Ok(ResponseKind::Opened(v1::SessionOpened {
+        let opened = v1::SessionOpened {
             session_id: id.0,
             epoch: epoch.0,
             ttl_ms: millis(grant.ttl),
             resumed,
             resume_within_ms: millis(grant.resume_within),
-        }))
+        };
+        if self.takes_digest
+            && let Some(digest) = joined.orders.offer_digest(&pool)
+        {
+            joined.opened = Some(opened);
+            return Ok(ResponseKind::Order(digest));
+        }
+        Ok(ResponseKind::Opened(opened))
     }
 
     async fn session_for(
@@ -245,14 +259,18 @@ impl PoolStream {
                 joined.orders.on_keepalive();
                 self.keep_alive(joined).await.map(Some)
             }
-            RequestKind::Report(report) if joined.orders.window.is_receipt(&report) => {
-                joined.orders.window.on_receipt(report.token);
-                Ok(None)
-            }
             RequestKind::Report(report) => {
+                let pool = self.pool(id)?;
+                if joined.orders.take_confirmation(&pool, &report) {
+                    return Ok(None);
+                }
+                if joined.orders.window.is_receipt(&report) {
+                    joined.orders.window.on_receipt(report.token);
+                    return Ok(None);
+                }
                 pool::check_report(&report).map_err(malformed)?;
                 joined.probes.on_report(&report);
-                if let Some(work) = joined.orders.on_report(&self.pool(id)?, report) {
+                if let Some(work) = joined.orders.on_report(&pool, report) {
                     // This fails only while the replica stops, which ends the stream.
                     let _ = self.context.replica().record_progress(worker, [work]);
                 }
