@@ -55,13 +55,17 @@ func NewConn(config Config) (*Conn, error) {
 		grpc.WithInitialWindowSize(streamWindowBytes),
 		grpc.WithInitialConnWindowSize(connectionWindowBytes),
 	}, config.DialOptions...)
-	return &Conn{
+	c := &Conn{
 		config:    config,
 		topology:  newTopology(seeds, transport, options),
 		login:     login{config: config, busy: make(chan struct{}, 1)},
 		writes:    newWrites(),
 		resendFor: time.Minute,
-	}, nil
+	}
+	if config.User != "" {
+		spawn(&c.topology.watchers, func() { c.login.keepFresh(c.topology) })
+	}
+	return c, nil
 }
 
 // Close cancels all calls and closes the connections.

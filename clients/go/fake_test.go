@@ -116,6 +116,8 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 				f.relayedProbes.Add(1)
 			}
 			return stream.SendMsg(&wire.Empty{})
+		} else if method == "/quorate.proxy.v1.Proxy/RenewToken" {
+			return status.Error(codes.Unimplemented, "tokens are scripted")
 		} else {
 			f.arrivals <- call
 		}

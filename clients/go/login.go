@@ -2,15 +2,20 @@ package quorate
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"quorate/clients/go/internal/wire"
 )
+
+const renewalsPerTTL = 3
 
 // login holds the token that all calls of a connection share.
 type login struct {
@@ -52,4 +57,31 @@ func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) 
 		return nil
 	}
 	return err
+}
+
+// keepFresh exchanges the token before it expires. A use extends it only at one replica, so a failover would need a login.
+func (l *login) keepFresh(t *topology) {
+	for pause := tokenFirst; t.ctx.Err() == nil; {
+		sleep(t.ctx, jitter(pause), nil)
+		if old := l.token(); old != "" {
+			pause = l.exchange(t, old)
+		}
+	}
+}
+
+// exchange returns the pause before the next one.
+func (l *login) exchange(t *topology, old string) time.Duration {
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.ctx, "token", old), tokenRetry)
+	defer cancel()
+	var trailer metadata.MD
+	if route := t.wait(ctx); route != nil {
+		// The response has only trailers, which gRPC reports as an error.
+		_ = route.conn.Invoke(ctx, "/quorate.proxy.v1.Proxy/RenewToken", &wire.Empty{}, &wire.Empty{}, grpc.Trailer(&trailer))
+	}
+	ttl, err := strconv.Atoi(value(trailer, "quorate-token-ttl-ms"))
+	if err != nil {
+		return tokenRetry
+	}
+	l.latest.CompareAndSwap(old, value(trailer, "quorate-token"))
+	return time.Duration(ttl) * time.Millisecond / renewalsPerTTL
 }

@@ -24,6 +24,8 @@ const (
 	redialMax       = 5 * time.Second
 	timerSlack      = 100 * time.Millisecond
 	openTimeout     = 12 * time.Second
+	tokenFirst      = time.Second
+	tokenRetry      = 10 * time.Second
 	reopenMax       = 500 * time.Millisecond
 )
 

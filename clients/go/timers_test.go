@@ -31,6 +31,8 @@ func TestTheTimersAreThoseOfTheManual(t *testing.T) {
 		"redial_max":       redialMax,
 		"timer_slack":      timerSlack,
 		"open_timeout":     openTimeout,
+		"token_first":      tokenFirst,
+		"token_retry":      tokenRetry,
 		"reopen_max":       reopenMax,
 		"keepalive":        fmt.Sprint("TTL/", keepaliveDivisor),
 		"stream_silence":   fmt.Sprint("TTL/", streamSilenceDivisor),

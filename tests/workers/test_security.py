@@ -1,6 +1,10 @@
 """A cluster that requires client certificates and logins."""
 
+import contextlib
+import http.client
 import os
+import signal
+import ssl
 import subprocess
 import time
 from pathlib import Path
@@ -11,7 +15,7 @@ from quorate_worker import Login, Pool, Tls
 from replicas import ENVIRONMENT, WAIT_SECONDS, Cluster, block_on, wait_for
 
 pytestmark = pytest.mark.slow
-TOKEN_TTL = 3
+TOKEN_TTL = 6
 
 
 @pytest.fixture(scope="module")
@@ -30,17 +34,34 @@ def cluster(built, tmp_path_factory):
         yield cluster
 
 
-def test_a_worker_logs_in_again_at_the_next_leader(pool, cluster, tmp_path):
+def logins(cluster, name):
+    files = [cluster.tls[f"QUORATE_TLS_{kind}"] for kind in ("CA", "CERT", "KEY")]
+    context = ssl.create_default_context(cafile=files[0])
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.load_cert_chain(*files[1:])
+    with contextlib.closing(http.client.HTTPSConnection(cluster.addresses[name], context=context)) as connection:
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+    return sum(float(line.split()[-1]) for line in lines if line.startswith("grpc_server_handled_total") and '"Authenticate"' in line)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_worker_logs_in_at_the_next_leader_only_if_it_could_not_renew_its_token(pool, cluster, tmp_path, is_paused):
     (tmp_path / "password").write_text("word\n")
     pool.put("a")
     pool.start("one", ttl=600, QUORATE_USER="worker", QUORATE_PASSWORD_FILE=tmp_path / "password", **cluster.tls)
     before = pool.settle(one=1)
+    if is_paused:
+        pool.workers["one"].send_signal(signal.SIGSTOP)
     time.sleep(TOKEN_TTL + 1)
     leader = cluster.leader()
+    survivors = {name: logins(cluster, name) for name in cluster.members if name != leader}
     cluster.kill(leader)
+    pool.workers["one"].send_signal(signal.SIGCONT)
     cluster.start(leader)
     block_on(lambda: Pool(cluster.channel, pool.name).put_all([("b", b"plain", 1)]))
     assert before < pool.settle(one=2)
+    assert any(logins(cluster, name) > earlier for name, earlier in survivors.items()) == is_paused
 
 
 @pytest.mark.parametrize(

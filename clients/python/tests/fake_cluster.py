@@ -34,6 +34,8 @@ class Routes(grpc.GenericRpcHandler):
         self.fake, self.node = fake, node
 
     def service(self, details):
+        if details.method.endswith("/RenewToken"):
+            return None
         if details.method.endswith("/JoinPool"):
             return grpc.stream_stream_rpc_method_handler(partial(self.fake.serve, self.node))
         if details.method.endswith("/Probe") and self.fake.headers == WITH_PROBES:

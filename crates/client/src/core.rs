@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::call::Caller;
 use crate::login::Login;
 use crate::request_ids::RequestIds;
+use crate::token_renewal::keep_token_fresh;
 use crate::topology::{Topology, maintain_connections, wait_until_closed};
 
 #[derive(Debug)]
@@ -42,7 +43,9 @@ impl Core {
             tasks: Mutex::new(Some(JoinSet::new())),
         });
         core.spawn(maintain_connections(Arc::clone(&topology), network, tls));
-        core.spawn(async move { topology.probe_leader().await });
+        core.spawn(async move {
+            tokio::join!(biased; topology.probe_leader(), keep_token_fresh(&topology));
+        });
         core
     }
 

@@ -64,6 +64,7 @@ mod stale;
 mod status_text;
 mod timers;
 mod timestamps;
+mod token_renewal;
 mod topology;
 mod transport;
 mod watch;

@@ -44,6 +44,14 @@ impl Login {
         self.stored_token().clone()
     }
 
+    /// Does nothing if a login has replaced `old` meanwhile.
+    pub(crate) fn replace_token(&self, old: &HeaderValue, mut new: HeaderValue) {
+        new.set_sensitive(true);
+        if let Some(stored) = self.stored_token().as_mut().filter(|stored| **stored == *old) {
+            *stored = new;
+        }
+    }
+
     fn request(&self) -> AuthenticateRequest {
         let credentials = self.credentials();
         AuthenticateRequest {

@@ -26,6 +26,9 @@ pub(crate) const TIMER_SLACK: Duration = Duration::from_millis(100);
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(12);
 pub(crate) const REOPEN_MAX: Duration = Duration::from_millis(500);
 
+pub(crate) const TOKEN_FIRST: Duration = Duration::from_secs(1);
+pub(crate) const TOKEN_RETRY: Duration = Duration::from_secs(10);
+
 pub(crate) fn keepalive(ttl: Duration) -> Duration {
     ttl / 6
 }
@@ -89,6 +92,8 @@ mod tests {
             ("timer_slack", TIMER_SLACK),
             ("open_timeout", OPEN_TIMEOUT),
             ("reopen_max", REOPEN_MAX),
+            ("token_first", TOKEN_FIRST),
+            ("token_retry", TOKEN_RETRY),
             ("keepalive", keepalive(TTL)),
             ("stream_silence", stream_silence(TTL)),
             ("resume_max", resume_max(TTL)),

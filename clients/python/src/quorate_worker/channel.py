@@ -38,6 +38,7 @@ class LeaderChannel(grpc.aio.Channel):
     ) -> None:
         self._topology = Topology(parse_seeds(seeds), tls, options)
         self._token = Token(login) if login else None
+        self._renewing = asyncio.create_task(self._token.keep_fresh(self._topology)) if self._token else None
         self._slots = Slots() if request_ids else None
         self._writes = Writes(self._topology, self._token)
         warn_of_forks()
@@ -59,6 +60,8 @@ class LeaderChannel(grpc.aio.Channel):
         deadline = asyncio.get_running_loop().time() + (grace or 0)
         while (route := self._topology.route) and route.on_end and time_until(deadline):
             await asyncio.sleep(0.01)
+        if self._renewing:
+            self._renewing.cancel()
         await self._topology.close()
 
     async def channel_ready(self) -> None:

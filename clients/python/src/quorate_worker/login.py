@@ -6,8 +6,13 @@ import grpc
 from grpc import StatusCode
 from quorate_login.login_pb2 import AuthenticateRequest, AuthenticateResponse
 
+from . import timers
 from .config import Login
 from .errors import rpc_error
+from .topology import Topology
+from .waiting import jitter
+
+RENEWALS_PER_TTL = 3
 
 
 class Token:
@@ -38,3 +43,24 @@ class Token:
                     raise
                 # Authentication is off.
                 self.value = ""
+
+    async def keep_fresh(self, topology: Topology) -> None:
+        """Exchanges the token before it expires. A use extends it only at one replica, and not at the next leader."""
+        pause: float = timers.TOKEN_FIRST
+        while True:
+            await asyncio.sleep(jitter(pause))
+            if old := self.value:
+                pause = await self._exchange(topology, old)
+
+    async def _exchange(self, topology: Topology, old: str) -> float:
+        """Returns the pause before the next exchange."""
+        route = await topology.wait_for_leader()
+        # The response has only trailers.
+        renew: grpc.aio.UnaryStreamMultiCallable[bytes, bytes]
+        renew = route.channel.unary_stream("/quorate.proxy.v1.Proxy/RenewToken")
+        trailers = await renew(b"", metadata=(("token", old),), timeout=timers.TOKEN_RETRY).trailing_metadata()
+        if "quorate-token" not in trailers:
+            return timers.TOKEN_RETRY
+        if self.value == old:
+            self.value = str(trailers["quorate-token"])
+        return int(trailers["quorate-token-ttl-ms"]) / 1000 / RENEWALS_PER_TTL

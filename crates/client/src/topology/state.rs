@@ -91,7 +91,7 @@ pub(crate) struct Topology {
     /// Set by the first candidate for a role. A role leaves no time for the waits that spare a slow leader.
     has_candidate: AtomicBool,
     pub(super) replicas_report_ips: AtomicBool,
-    pub(super) login: Option<Arc<Login>>,
+    pub(crate) login: Option<Arc<Login>>,
     /// Links the topology streams to the sessions. See `WatchTopology` in cluster.proto.
     process: u64,
     worker_count: AtomicU16,

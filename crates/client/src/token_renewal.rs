@@ -1,0 +1,58 @@
+//! Exchanges the token for a new one before it expires.
+//!
+//! A use extends a token only at one replica. So an old token would need a login, and a password hash, in a failover.
+
+use std::future::poll_fn;
+use std::time::Duration;
+
+use quorate_host::entropy;
+use tokio::time::{sleep, timeout};
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::codegen::http::{HeaderValue, Request};
+
+use crate::call::{Router, Target};
+use crate::timers::{TOKEN_FIRST, TOKEN_RETRY, jittered};
+use crate::topology::{Topology, wait_until_closed};
+
+const RENEWALS_PER_TTL: u32 = 3;
+
+/// Runs until the client is closed.
+pub(crate) async fn keep_token_fresh(topology: &Topology) {
+    let Some(login) = &topology.login else { return };
+    let renewing = async {
+        let mut pause = TOKEN_FIRST;
+        loop {
+            sleep(jittered(pause, entropy::random_fraction())).await;
+            let Some(old) = login.token() else { continue };
+            pause = TOKEN_RETRY;
+            if let Ok(Some((new, ttl))) = timeout(TOKEN_RETRY, exchange(topology)).await {
+                login.replace_token(&old, new);
+                pause = ttl / RENEWALS_PER_TTL;
+            }
+        }
+    };
+    let mut views = topology.watch_view();
+    tokio::select! {
+        biased;
+        () = wait_until_closed(&mut views) => {}
+        () = renewing => {}
+    }
+}
+
+/// The call has no messages: the new token and its TTL are headers.
+async fn exchange(topology: &Topology) -> Option<(HeaderValue, Duration)> {
+    let mut transport = Router::new(topology, Target::Leader)
+        .next_route()
+        .await?
+        .transport;
+    let request = Request::post("/quorate.proxy.v1.Proxy/RenewToken")
+        .header("content-type", "application/grpc")
+        .header("te", "trailers");
+    let request = request.body(Body::empty()).ok()?;
+    poll_fn(|context| transport.poll_ready(context)).await.ok()?;
+    let response = transport.call(request).await.ok()?;
+    let ttl_ms = response.headers().get("quorate-token-ttl-ms")?.to_str().ok()?;
+    let token = HeaderValue::from_bytes(response.headers().get("quorate-token")?.as_bytes()).ok()?;
+    Some((token, Duration::from_millis(ttl_ms.parse().ok()?)))
+}
