@@ -161,6 +161,18 @@ def balancer(records: list[Record]) -> None:
     table("System | Direct (ms) | Behind HAProxy (ms) | Slowest of the three (ms) | Ratio", rows)
 
 
+def fleet(records: list[Record]) -> None:
+    def failover(one: Record) -> list[str | float]:
+        medians = [statistics.median_low(each[figure] for each in one["each"]) for figure in ("write_ms", "back_ms", "dials")]
+        return [one["clients"], system(one), *medians, one["lost"]]
+
+    def idle(one: Record) -> list[str | float]:
+        return [one["clients"], system(one), *(f"{used['cpu_percent']:.1f}%, {used['memory_mb']:,} MB" for used in one["idle"])]
+
+    table("Clients | System | A writer waits (ms) | All are back (ms) | Dials | Sessions lost", map(failover, records))
+    table("Clients | System | Leader | Follower | Follower | All clients", map(idle, records))
+
+
 def sites(records: list[Record]) -> None:
     found = {(one["fault"], one["order"], one["system"]): one for one in records}
     rows = []
@@ -204,7 +216,7 @@ def proxy(records: list[Record]) -> None:
 
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (large, partial, distance, sites, balancer, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
+    **{step.__name__: step for step in (large, partial, distance, sites, balancer, fleet, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
 }
 
 

@@ -58,6 +58,9 @@ func Stop(signal syscall.Signal, processes ...*Process) (err error) {
 	return err
 }
 
+// Pid is that of the running program.
+func (p *Process) Pid() int { return p.running.Process.Pid }
+
 // Signal fails if the program has exited.
 func (p *Process) Signal(signal syscall.Signal) error { return p.running.Process.Signal(signal) }
 
