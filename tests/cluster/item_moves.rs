@@ -1,4 +1,5 @@
 //! Checks each row of the table "When items move" in docs/build/pools.md. All times are simulated.
+#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Counts the round trips of a takeover, as ARCHITECTURE.md draws them. Times are simulated, and syncs are free.
+#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 use std::sync::Arc;
 use std::time::Duration;
