@@ -27,6 +27,8 @@ use crate::{deadline, status};
 
 /// An unchanged topology is resent this often: within the 5 s that `cluster.proto` promises, despite transit.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
+/// Repeats are due at multiples of this, because waking a thread costs more than sending one.
+const REPEAT_STEP: Duration = Duration::from_millis(100);
 /// How long to wait for an election to finish before notifying listeners. An election usually takes
 /// milliseconds. Telling thousands of clients first that there is no leader would delay the election, and
 /// they have already seen their connection to the leader break.
@@ -48,6 +50,7 @@ pub(super) struct Cluster {
     /// Leadership changes, delayed by [`ELECTION_WAIT`], for staggered streams. Otherwise each step of
     /// an election would wake thousands of streams while the election and the first requests need CPU.
     debounced: watch::Receiver<Leadership>,
+    started: Instant,
 }
 
 impl Cluster {
@@ -68,6 +71,7 @@ impl Cluster {
             crashes,
             listeners: Arc::default(),
             debounced,
+            started: Instant::now(),
         }
     }
 }
@@ -98,6 +102,7 @@ impl v1::cluster_server::Cluster for Cluster {
             members: self.context.replica().members(),
             membership: ClusterMembers::default(),
             last_sent: Leadership::default(),
+            started: self.started,
             next_send_at: None,
         };
         let messages = stream::unfold(watch, |mut watch| async move {
@@ -149,6 +154,7 @@ struct TopologyWatch {
     skip_stagger: bool,
     leadership: watch::Receiver<Leadership>,
     debounced: watch::Receiver<Leadership>,
+    started: Instant,
     members: watch::Receiver<Vec<Member>>,
     membership: ClusterMembers,
     last_sent: Leadership,
@@ -187,7 +193,8 @@ impl TopologyWatch {
             self.members.mark_unchanged();
             self.membership = ClusterMembers::from_status(&self.context.replica().status());
         }
-        self.next_send_at = Some(Instant::now() + REPEAT_INTERVAL);
+        let steps = self.started.elapsed().div_duration_f64(REPEAT_STEP).floor();
+        self.next_send_at = Some(self.started + REPEAT_STEP.mul_f64(steps) + REPEAT_INTERVAL);
         self.last_sent = self.leadership.borrow_and_update().clone();
         Some(self.membership.topology(&self.last_sent))
     }
