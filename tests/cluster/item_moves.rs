@@ -17,7 +17,7 @@ use tokio::time::{Instant, advance, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Streaming};
 
-use crate::proxy::memory_network::{Action, MemoryNetwork};
+use crate::proxy::memory_network::{Action, MemoryNetwork, VirtualClock};
 
 const SECOND: Duration = Duration::from_secs(1);
 const AT_ONCE: Range<f64> = 0.0..0.3;
@@ -62,7 +62,9 @@ impl Setup {
     async fn new(replicas: usize, options: Options) -> (Self, Worker) {
         let (network, names) = (MemoryNetwork::default(), &["a", "b", "c"][..replicas]);
         let replicas = network
-            .cluster_with(names, 1, MemoryLatency::default(), |builder| builder)
+            .cluster_with(names, 1, MemoryLatency::default(), |builder| {
+                builder.clock(Arc::new(VirtualClock(Instant::now())))
+            })
             .await;
         let client = Client::builder(["a:2379"])
             .network(Arc::new(network.clone()))

@@ -18,7 +18,6 @@ use quorate_api::etcdserverpb::{
     WatchCreateRequest, WatchRequest,
 };
 use quorate_api::mvccpb::event::EventType;
-use quorate_host::Clock;
 use quorate_proxy::{Proxy, Settings};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, advance, sleep};
@@ -27,22 +26,10 @@ use tonic::{Code, Request, Streaming};
 
 use super::auth::{enable_auth, login};
 use super::candidate::{FENCE_TTL, TTL_S};
-use super::memory_network::{Action, MemoryNetwork, PROXY};
+use super::memory_network::{Action, MemoryNetwork, PROXY, VirtualClock};
 use super::{put, range, receive, with_headers};
 
 const MINUTE: Duration = Duration::from_secs(60);
-
-struct VirtualClock(Instant);
-
-impl Clock for VirtualClock {
-    fn unix_ms(&self) -> u64 {
-        1_800_000_000_000 + self.monotonic_ns() / 1_000_000
-    }
-
-    fn monotonic_ns(&self) -> u64 {
-        self.0.elapsed().as_nanos().try_into().unwrap()
-    }
-}
 
 fn open_stream<T>() -> (UnboundedSender<T>, impl Stream<Item = T>) {
     let (sender, mut queued) = unbounded_channel();

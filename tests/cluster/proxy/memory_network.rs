@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate::{Builder, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore};
-use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, connect_lazy};
+use quorate_host::{BoxFuture, Clock, Listen, Listener, Network, Stream, connect_lazy};
 use quorate_proxy::{Proxy, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -91,7 +91,7 @@ impl MemoryNetwork {
         self.state().fault = Some(Box::new(fault));
     }
 
-    /// Drops what the host `from` sends to the peer port of `to` from now on. It needs a latency.
+    /// Drops what the host `from` sends to the peer port of `to`, and closes those connections. It needs a latency.
     pub(crate) fn drop_peer_traffic(&self, from: u8, to: u8) {
         self.state().dropped = Some((Some(from), SocketAddr::from(([127, 0, 1, to], 2380))));
     }
@@ -219,9 +219,7 @@ async fn delay(
         let mut buffer = vec![0; PACKET_BYTES_MAX];
         loop {
             let length = from.read(&mut buffer).await.unwrap_or(0);
-            if length > 0 && is_dropped() {
-                continue;
-            }
+            let length = if is_dropped() { 0 } else { length };
             if sender
                 .send((Instant::now() + latency, buffer[..length].to_vec()))
                 .is_err()
@@ -317,5 +315,18 @@ impl Listen for MemoryListener {
 
     fn local_address(&self) -> io::Result<String> {
         Ok(self.0.to_string())
+    }
+}
+
+/// A wall clock that advances with tokio's.
+pub(crate) struct VirtualClock(pub(crate) Instant);
+
+impl Clock for VirtualClock {
+    fn unix_ms(&self) -> u64 {
+        1_800_000_000_000 + self.monotonic_ns() / 1_000_000
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        self.0.elapsed().as_nanos().try_into().unwrap()
     }
 }
