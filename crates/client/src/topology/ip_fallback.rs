@@ -42,13 +42,22 @@ impl Topology {
                 .any(|member| member.client_address == address)
     }
 
+    /// Asks one replica after another, because one may be stopping, or may have just started.
     async fn look_up_ip(&self, address: &str) -> Option<SocketAddr> {
         let view = Arc::clone(&self.views.borrow());
-        let route = view.routes.get(entropy::random_index(view.routes.len()))?;
-        let mut client = v1::cluster_client::ClusterClient::new(route.transport.clone());
-        let opening = client.watch_topology(v1::WatchTopologyRequest { hurried: false });
-        let response = timeout(FALLBACK_TIMEOUT, opening).await.ok()?.ok()?;
-        find_ip(response.metadata(), address)
+        let (later, first) = view
+            .routes
+            .split_at_checked(entropy::random_index(view.routes.len()))?;
+        for route in first.iter().chain(later) {
+            let mut client = v1::cluster_client::ClusterClient::new(route.transport.clone());
+            let opening = client.watch_topology(v1::WatchTopologyRequest { hurried: false });
+            if let Ok(Ok(response)) = timeout(FALLBACK_TIMEOUT, opening).await
+                && let Some(found) = find_ip(response.metadata(), address)
+            {
+                return Some(found);
+            }
+        }
+        None
     }
 }
 
