@@ -3,6 +3,7 @@ package quorate
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"quorate/clients/go/internal/wire"
@@ -49,7 +50,12 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 		}
 		responding, _ := t.replicaAfter(0)
 		delay = nextRedial(delay, responding != nil)
-		sleep(ctx, jitter(delay), r.redial)
+		pause := jitter(delay)
+		// Behind a load balancer, the members' own addresses usually never work.
+		if held == nil && !t.hadDirectPath.Load() && !slices.Contains(t.seeds, address) {
+			pause *= redialHidden / redialMax
+		}
+		sleep(ctx, pause, r.redial)
 	}
 }
 

@@ -22,6 +22,7 @@ const (
 	redialMin       = 20 * time.Millisecond
 	redial          = time.Second
 	redialMax       = 5 * time.Second
+	redialHidden    = time.Minute
 	timerSlack      = 100 * time.Millisecond
 	openTimeout     = 12 * time.Second
 	tokenFirst      = time.Second

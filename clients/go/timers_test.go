@@ -33,6 +33,7 @@ func TestTheTimersAreThoseOfTheManual(t *testing.T) {
 		"open_timeout":     openTimeout,
 		"token_first":      tokenFirst,
 		"token_retry":      tokenRetry,
+		"redial_hidden":    fmt.Sprint(redialHidden.Seconds(), "s"),
 		"reopen_max":       reopenMax,
 		"keepalive":        fmt.Sprint("TTL/", keepaliveDivisor),
 		"stream_silence":   fmt.Sprint("TTL/", streamSilenceDivisor),

@@ -284,6 +284,10 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 	defer t.mu.Unlock()
 	if len(report.ClusterId) == 0 {
 		r.err = errors.New("has not joined a cluster yet")
+		// A load balancer has other replicas, and this one may take long to start.
+		if t.cluster != nil && !t.hadDirectPath.Load() {
+			return r.err
+		}
 		return nil
 	}
 	if t.cluster != nil && !bytes.Equal(t.cluster, report.ClusterId) {

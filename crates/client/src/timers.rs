@@ -21,6 +21,7 @@ pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(12);
 pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);
 pub(crate) const REDIAL: Duration = Duration::from_secs(1);
 pub(crate) const REDIAL_MAX: Duration = Duration::from_secs(5);
+pub(crate) const REDIAL_HIDDEN_FACTOR: u32 = 12;
 pub(crate) const TIMER_SLACK: Duration = Duration::from_millis(100);
 
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(12);
@@ -89,6 +90,7 @@ mod tests {
             ("redial_min", REDIAL_MIN),
             ("redial", REDIAL),
             ("redial_max", REDIAL_MAX),
+            ("redial_hidden", REDIAL_HIDDEN_FACTOR * REDIAL_MAX),
             ("timer_slack", TIMER_SLACK),
             ("open_timeout", OPEN_TIMEOUT),
             ("reopen_max", REOPEN_MAX),

@@ -40,8 +40,9 @@ class Redialer:
         on_failure: Callable[[str], None],
         on_lost: Callable[[], None],
         any_responds: Callable[[], bool],
+        may_be_hidden: Callable[[], bool],
     ) -> None:
-        self._dialer, self._watch = dialer, watch
+        self._dialer, self._watch, self._may_be_hidden = dialer, watch, may_be_hidden
         self._on_failure, self._on_lost, self._any_responds = on_failure, on_lost, any_responds
         self._held: Connection | None = None
         self._released = asyncio.Event()
@@ -51,12 +52,12 @@ class Redialer:
         self.task = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
-        delay = 0.0
+        delay, has_responded = 0.0, False
         async with asyncio.TaskGroup() as watchers:
             while True:
                 await self._dial(watchers)
                 if self._is_reporting():
-                    began = time.monotonic()
+                    began, has_responded = time.monotonic(), True
                     self.hurry.clear()
                     with contextlib.suppress(TimeoutError):
                         async with until(self._wait_for_silence):
@@ -66,7 +67,11 @@ class Redialer:
                         delay = 0
                         self._on_lost()
                 delay = next_redial(delay, self._any_responds())
-                await wait_at_most(self.hurry, jitter(delay))
+                pause = jitter(delay)
+                # Behind a load balancer, the members' own addresses usually never work.
+                if not has_responded and self._may_be_hidden():
+                    pause *= timers.REDIAL_HIDDEN / timers.REDIAL_MAX
+                await wait_at_most(self.hurry, pause)
                 self.hurry.clear()
 
     async def _dial(self, watchers: asyncio.TaskGroup) -> None:

@@ -265,6 +265,7 @@ class Topology:
                 on_failure=replica.on_failure,
                 on_lost=partial(self._hurry_if_alone, replica),
                 any_responds=lambda: bool(self.connections()),
+                may_be_hidden=lambda: not self.had_direct_path and address not in self._seeds,
             )
         return self._replicas[address]
 
@@ -304,6 +305,9 @@ class Topology:
     def _apply(self, report: cluster_pb2.Topology, connection: Connection, replica: Replica) -> None:
         if not report.cluster_id:
             replica.state = "has not joined a cluster yet"
+            # A load balancer has other replicas, and this one may take long to start.
+            if self._cluster_id and not self.had_direct_path:
+                raise ValueError(replica.state)
             return
         if self._cluster_id not in (b"", report.cluster_id):
             raise ValueError("belongs to another cluster; after a restore, restart this client")

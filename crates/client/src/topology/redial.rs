@@ -18,6 +18,7 @@ use super::connection::{Connection, RETIRED};
 use super::rotation::network_after;
 use super::state::Topology;
 use crate::deadline::lenient_timeout;
+use crate::timers::REDIAL_HIDDEN_FACTOR;
 
 /// An address that has failed for this long is logged as a warning, once. A restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -56,6 +57,10 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         };
         let mut lifetime = Duration::ZERO;
         let why = match connected {
+            // The balancer has other replicas, and this one may take long to start.
+            Ok(connection) if connection.first_report.cluster.is_none() && topology.is_behind_balancer() => {
+                "has not joined a cluster yet".to_owned()
+            }
             Ok(connection) => {
                 late_attempt = None;
                 last_breaker.replace(connection.link.breaker.clone());
@@ -83,9 +88,12 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgent_redials.mark_unchanged();
+        let is_hidden =
+            last_breaker.is_none() && topology.is_behind_balancer() && !topology.is_seed(&address);
+        let factor = if is_hidden { REDIAL_HIDDEN_FACTOR } else { 1 };
         delay = Some(match is_retired {
             true => DELAY_AFTER_GOAWAY,
-            false => backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()),
+            false => factor * backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()),
         });
     }
 }

@@ -251,6 +251,16 @@ impl Topology {
         self.has_candidate.load(Ordering::Relaxed)
     }
 
+    /// Whether the client has reached its cluster, but never a member at an address of its own.
+    pub(super) fn is_behind_balancer(&self) -> bool {
+        let tracker = &self.lock().tracker;
+        tracker.knows_cluster() && !tracker.had_direct_path()
+    }
+
+    pub(super) fn is_seed(&self, address: &str) -> bool {
+        self.lock().tracker.is_seed(address)
+    }
+
     pub(super) fn had_direct_path(&self) -> bool {
         self.lock().tracker.had_direct_path()
     }

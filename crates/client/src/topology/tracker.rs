@@ -99,6 +99,14 @@ impl LeaderTracker {
         self.had_direct_path
     }
 
+    pub(super) fn is_seed(&self, address: &str) -> bool {
+        self.seeds.contains(address)
+    }
+
+    pub(super) fn knows_cluster(&self) -> bool {
+        self.cluster.is_some()
+    }
+
     /// Records that the connection to `address` broke or could not be made.
     pub(super) fn on_connection_lost(&mut self, address: &str, why: String) {
         self.mark_unresponsive(address, Some(why));
