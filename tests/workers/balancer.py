@@ -1,8 +1,10 @@
 """HAProxy or nginx before a cluster, with a configuration of deploy/balancers."""
 
+import contextlib
 import os
 import signal
 import socket
+import subprocess
 from pathlib import Path
 
 import launcher
@@ -20,8 +22,21 @@ def behind_wall(directory, *command):
     return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', directory / "hosts", *command]
 
 
+@contextlib.contextmanager
+def isolated_network():
+    """A network namespace for clients. Unlike `behind_wall`, it also hides the replicas' IP addresses, which Rust falls back on."""
+    name = f"quorate-clients-{os.getpid()}"
+    subprocess.run(["ip", "netns", "add", name], check=True)
+    try:
+        subprocess.run(["ip", "-n", name, "link", "set", "lo", "up"], check=True)
+        yield name
+    finally:
+        subprocess.run(["ip", "netns", "delete", name], check=True)
+
+
 class Balancer:
-    def __init__(self, cluster, file, balancing="roundrobin", terminates_tls=False, connections=400):
+    def __init__(self, cluster, file, balancing="roundrobin", terminates_tls=False, connections=400, namespace=None):
+        """HAProxy also listens in `namespace`."""
         self._cluster, self._config, self._processes = cluster, cluster.directory / file, []
         self._connections = connections
         self._is_nginx = file.startswith("nginx")
@@ -46,6 +61,8 @@ class Balancer:
         text = (SHIPPED / file).read_text()
         for old, new in changes.items():
             text = text.replace(old, new)
+        if namespace:
+            text += "".join(f"{line} namespace {namespace}\n" for line in text.splitlines() if line.strip().startswith("bind "))
         self._config.write_text(text)
 
     def __enter__(self):

@@ -21,8 +21,8 @@ PROCESSES = 30
 ITEMS_PER_WORKER = 10
 
 
-def host_dials():
-    names, values = (line.split() for line in Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Tcp:"))
+def dials_in_network_of(process):
+    names, values = (line.split() for line in Path(f"/proc/{process.pid}/net/snmp").read_text().splitlines() if line.startswith("Tcp:"))
     return int(values[names.index("ActiveOpens")])
 
 
@@ -72,7 +72,8 @@ class Fleet(Pool):
     def surviving(self, fault):
         """Checks the fleet after the fault in the block, and prints its figures."""
         print(f"  {fault}: ", end="", flush=True)
-        dials, position = host_dials(), len(self.events)
+        survivor = self.workers["process-1"]
+        dials, position = dials_in_network_of(survivor), len(self.events)
         yield
         ended = time.monotonic()
         before = {run for run in self._runs if run[0] in self._live}
@@ -82,7 +83,7 @@ class Fleet(Pool):
         self._wait_for_events("stop", changed.values(), position)
         print(f"recovered in {time.monotonic() - ended:.1f} s, ", end="", flush=True)
         self._settle()
-        print(f"{host_dials() - dials} dials, {len(before - self._runs) - len(changed)} other runs ended")
+        print(f"{dials_in_network_of(survivor) - dials} dials, {len(before - self._runs) - len(changed)} other runs ended")
 
     def _change(self, keys):
         payload = uuid.uuid4().hex.encode()

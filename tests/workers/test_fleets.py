@@ -7,10 +7,10 @@ import time
 
 import launcher
 import pytest
-from balancer import Balancer, behind_wall
+from balancer import Balancer, isolated_network
 from cpu import cores_used, throttle
 from fleet import Fleet
-from replicas import HOST, Cluster
+from replicas import Cluster
 
 pytestmark = pytest.mark.slow
 SCALE = float(os.environ.get("QUORATE_FLEET_SCALE", "1"))
@@ -23,11 +23,12 @@ def start_fleet(request, built, tmp_path, program):
         print(f"\n{request.node.name}, with logs in {tmp_path}")
         # At least three processes with two workers each.
         size, command, variables = max(6, round(size * SCALE)), program, {}
-        cluster = stack.enter_context(Cluster(built("quorate"), tmp_path, advertised=HOST if path == "direct" else "localhost"))
+        cluster = stack.enter_context(Cluster(built("quorate"), tmp_path))
         cluster.wait_until_whole()
         if path != "direct":
-            balancer = Balancer(cluster, "haproxy-tcp.cfg", terminates_tls=path == "haproxy-tls", connections=8000)
-            command, variables = behind_wall(tmp_path, *program), stack.enter_context(balancer).variables
+            namespace = stack.enter_context(isolated_network())
+            balancer = Balancer(cluster, "haproxy-tcp.cfg", terminates_tls=path == "haproxy-tls", connections=8000, namespace=namespace)
+            command, variables = ["ip", "netns", "exec", namespace, *program], stack.enter_context(balancer).variables
         fleet = stack.enter_context(Fleet(cluster, command, standbys))
         fleet.populate(size, ttl=ttl, **variables)
         return fleet
