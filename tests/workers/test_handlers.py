@@ -25,8 +25,10 @@ def test_a_worker_leaves_without_releasing_a_stuck_item(pool):
 @pytest.mark.parametrize(("mode", "count"), [("lax", 800), ("strict", 500)])
 def test_a_busy_worker_gets_more_orders_than_it_reads_in_a_ttl(pool, mode, count):
     items = Pool(pool.cluster.channel, pool.name)
-    block_on(lambda: items.put_all((str(key), b"plain", 1) for key in range(count)))
     pool.start("one", "busy", mode=mode, ttl=5)
+    # Items that wait for the first worker would be handed out gradually.
+    wait_for(pool.members)
+    block_on(lambda: items.put_all((str(key), b"plain", 1) for key in range(count)))
     # Each step has a time limit of its own, so a slow machine passes.
     for step in range(100, count + 1, 100):
         wait_for(lambda step=step: sum(1 if event.what == "start" else -1 for event in list(pool.events)) >= step)
