@@ -3,6 +3,7 @@
 import re
 import signal
 import time
+from functools import partial
 
 import pytest
 from quorate_worker import Pool
@@ -45,11 +46,16 @@ def test_a_worker_reports_everything_only_if_the_cluster_disagrees(pool, standby
     assert fail_over(pool) < 5_000
     assert pool.settle(one=50, two=50) == runs
 
+    # The paused worker misses the deletion of one of its runs, and of the other worker's, of which it may have a copy.
+    deleted = {min(runs), max(runs)}
+
     def delete_and_continue():
-        block_on(lambda: items.delete(deleted[1]))
+        for _, key, _ in deleted:
+            block_on(partial(items.delete, key))
         pool.workers["one"].send_signal(signal.SIGCONT)
 
-    deleted = min(runs)
     pool.workers["one"].send_signal(signal.SIGSTOP)
-    assert fail_over(pool, delete_and_continue) > 10_000
-    assert pool.settle(one=49, two=50) == runs - {deleted}
+    # The cluster keeps a run until it has stopped, but drops a copy at once.
+    assert (fail_over(pool, delete_and_continue) > 10_000) == bool(standbys)
+    assert pool.settle(one=49, two=49) == runs - deleted
+    wait_for(lambda: len(pool.standbys()) == 98 * standbys)
