@@ -338,7 +338,9 @@ async fn the_item_of_a_dropped_worker_moves_after_the_grace_unless_it_is_strict(
         let (dropped, mut starts) = setup.join_pool("dropped", is_strict).await;
         starts.recv().await.unwrap();
         let (_successor, mut starts) = setup.join_pool("successor", is_strict).await;
-        drop(dropped);
+        // So many broken streams would be blamed on a proxy.
+        let others = NAMES.map(|name| Worker::pool(&setup.client, "another", name).start(async |_| Ok(())));
+        drop((futures_util::future::try_join_all(others).await.unwrap(), dropped));
         let began = Instant::now();
         starts.recv().await.unwrap();
         assert!(

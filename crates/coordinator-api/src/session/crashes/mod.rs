@@ -3,6 +3,7 @@
 //! A worker has crashed if its session has no stream, and this replica, while responsive, has seen its
 //! [process](processes) close all its streams here. A cancelled session stream is not enough: clients cancel when
 //! the leader is slow. If [most sessions](mass_breaks) lose their streams at once, a proxy is blamed instead.
+//! A live process can also report the crash of one of its workers.
 //!
 //! `docs/build/pools.md` has the results for users.
 
@@ -210,7 +211,7 @@ impl CrashDetector {
         // Every break counts for the guard, because a proxy also carries forwarded streams. A change of leader ends
         // all streams, so then only the apparent crashes count.
         let is_break = !matches!(loss, Loss::WithPreviousLeader);
-        if is_break {
+        if matches!(loss, Loss::Broken(_)) {
             self.guard_against_proxy_restart(session)?;
         }
         let evidence = self.wait_for_evidence(&loss, process.as_mut());
