@@ -1,6 +1,7 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"strings"
@@ -64,12 +65,12 @@ func (l *login) keepFresh(t *topology) {
 	for pause := tokenFirst; t.ctx.Err() == nil; {
 		sleep(t.ctx, jitter(pause), nil)
 		if old := l.token(); old != "" {
-			pause = l.exchange(t, old)
+			pause = cmp.Or(l.exchange(t, old), min(pause, tokenRetry))
 		}
 	}
 }
 
-// exchange returns the pause before the next one.
+// exchange returns the pause before the next one, or 0 if it has failed.
 func (l *login) exchange(t *topology, old string) time.Duration {
 	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.ctx, "token", old), tokenRetry)
 	defer cancel()
@@ -80,7 +81,7 @@ func (l *login) exchange(t *topology, old string) time.Duration {
 	}
 	ttl, err := strconv.Atoi(value(trailer, "quorate-token-ttl-ms"))
 	if err != nil {
-		return tokenRetry
+		return 0
 	}
 	l.latest.CompareAndSwap(old, value(trailer, "quorate-token"))
 	return time.Duration(ttl) * time.Millisecond / renewalsPerTTL

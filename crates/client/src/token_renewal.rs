@@ -25,7 +25,7 @@ pub(crate) async fn keep_token_fresh(topology: &Topology) {
         loop {
             sleep(jittered(pause, entropy::random_fraction())).await;
             let Some(old) = login.token() else { continue };
-            pause = TOKEN_RETRY;
+            pause = pause.min(TOKEN_RETRY);
             if let Ok(Some((new, ttl))) = timeout(TOKEN_RETRY, exchange(topology)).await {
                 login.replace_token(&old, new);
                 pause = ttl / RENEWALS_PER_TTL;

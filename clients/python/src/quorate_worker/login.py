@@ -50,17 +50,17 @@ class Token:
         while True:
             await asyncio.sleep(jitter(pause))
             if old := self.value:
-                pause = await self._exchange(topology, old)
+                pause = await self._exchange(topology, old) or min(pause, timers.TOKEN_RETRY)
 
-    async def _exchange(self, topology: Topology, old: str) -> float:
-        """Returns the pause before the next exchange."""
+    async def _exchange(self, topology: Topology, old: str) -> float | None:
+        """Returns the pause before the next exchange, unless this one has failed."""
         route = await topology.wait_for_leader()
         # The response has only trailers.
         renew: grpc.aio.UnaryStreamMultiCallable[bytes, bytes]
         renew = route.channel.unary_stream("/quorate.proxy.v1.Proxy/RenewToken")
         trailers = await renew(b"", metadata=(("token", old),), timeout=timers.TOKEN_RETRY).trailing_metadata()
-        if "quorate-token" not in trailers:
-            return timers.TOKEN_RETRY
+        if not trailers.get_all("quorate-token"):
+            return None
         if self.value == old:
             self.value = str(trailers["quorate-token"])
         return int(trailers["quorate-token-ttl-ms"]) / 1000 / RENEWALS_PER_TTL
