@@ -118,6 +118,9 @@ impl PoolStream {
         let session = pool.session(id).ok_or_else(fenced)?;
         let joined = joined.insert(Joined {
             opened: None,
+            updates: registration
+                .subscribe(session.worker_or_session_id(), Revision(0), pool.revision())
+                .map_err(Err)?,
             probes: registration.accept_probes(),
             guard: SessionGuard {
                 registration,
@@ -127,11 +130,6 @@ impl PoolStream {
                 crashes: Arc::clone(&self.crashes),
                 ended_cleanly: false,
             },
-            updates: self.registry.pending_updates.subscribe(
-                session.worker_or_session_id(),
-                Revision(0),
-                pool.revision(),
-            ),
             orders: PoolOrders::new(&pool, session).with_window(self.window),
         });
         let opened = v1::SessionOpened {

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind, Session};
+use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind, Session, WorkerId};
 use quorate_machine::StateImage;
 use quorate_replica::{Replica, WatchCancelled, Watcher, watch_without_limit};
 use quorate_server::{Replacement, RequestLog};
@@ -18,8 +18,9 @@ use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
-use super::pending_updates::{PendingUpdates, RecentHistory};
+use super::pending_updates::{PendingUpdates, RecentHistory, Subscription};
 use super::probes::{Prober, Probes, serve_planner};
 
 /// Keepalives are processed in batches at this interval, so that one ReadIndex round covers many of them,
@@ -283,6 +284,24 @@ fn ended_session(change: &Change) -> Option<LeaseId> {
 }
 
 impl Registration {
+    /// Takes over the worker's updates. Fails if a newer stream has registered meanwhile: that one would renew the
+    /// session, and never get an order.
+    pub(super) fn subscribe(
+        &self,
+        worker: WorkerId,
+        known_revision: Revision,
+        min_revision: Revision,
+    ) -> Result<Subscription, Status> {
+        let state = self.registry.lock();
+        if state.streams.get(&self.session).map(|stream| stream.stream_id) != Some(self.stream_id) {
+            return Err(Status::unavailable("the session has a newer stream"));
+        }
+        Ok(self
+            .registry
+            .pending_updates
+            .subscribe(worker, known_revision, min_revision))
+    }
+
     pub(super) fn accept_probes(&self) -> Probes {
         let (probes, prober) = Probes::new();
         if let Some(stream) = self.registry.lock().streams.get_mut(&self.session)
@@ -345,6 +364,22 @@ mod tests {
         assert!(!registry.has_stream(SESSION));
         assert!(!new.unregister(), "already unregistered");
         assert!(registry.lock().streams.is_empty());
+    }
+
+    #[test]
+    fn old_stream_does_not_take_the_updates_of_its_replacement() {
+        let (registry, start) = (registry(), Revision(0));
+        let history = RecentHistory {
+            start,
+            last_change: BTreeMap::new(),
+        };
+        registry
+            .pending_updates
+            .begin(Machine::genesis().image(), start, history);
+        let [old, new] = [SESSION; 2].map(|session| registry.register(session, Epoch(1), None));
+        let updates = new.subscribe(WorkerId(1), start, start).expect("it is current");
+        assert!(old.subscribe(WorkerId(1), start, start).is_err());
+        assert!(updates.take().is_some());
     }
 
     #[test]

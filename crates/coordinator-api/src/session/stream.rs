@@ -243,12 +243,14 @@ impl AttachStream {
         }
         let current_revision = image.map_or(Revision(0), |image| image.revision());
         let notifier = session.zip(known_revision).map(|(session, known_revision)| {
-            let pending_updates = &self.registry.pending_updates;
-            Notifier::new(
-                pending_updates.subscribe(session.worker_or_session_id(), known_revision, current_revision),
-                known_revision,
-            )
+            registration
+                .subscribe(session.worker_or_session_id(), known_revision, current_revision)
+                .map(|updates| Notifier::new(updates, known_revision))
         });
+        let notifier = match notifier.transpose() {
+            Ok(notifier) => notifier,
+            Err(status) => return Action::Fail(status),
+        };
         self.phase = Phase::Open(SessionGuard {
             registration,
             connection: self.connection.clone(),
