@@ -55,6 +55,8 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     if idle::is_idle(&context, state) {
         state.pauses.clear();
     } else {
+        // What has kept a search from a move may end without a change of the state.
+        state.search.valid_at = None;
         context.poll();
     }
     commands.extend(context.commands.drain(..).map(CoordinatorCommand::Work));
