@@ -48,7 +48,7 @@ const RECHECK_DELAY_MIN: Duration = Duration::from_millis(10);
 const JITTER: f64 = 0.1;
 /// After a leader change, no session expires during the reconnect period, because a late worker is more
 /// likely overloaded than dead. The period is [`session_resume_time`] times this factor, and restarts
-/// whenever a session resumes.
+/// whenever a session returns: at a new leader, or in the last third of its TTL.
 const RECONNECT_FACTOR: u32 = 3;
 /// However often leaders change and other sessions return, a session lasts at most this much longer than its
 /// TTL and one reconnect period.
@@ -497,9 +497,11 @@ impl Lessor {
         let running = running.as_mut()?;
         let timer = LeaseKey::Session(lease);
         let is_first_renewal = running.timers.is_unrenewed(timer);
+        let left = running.timers.ttl_ends(timer)?.saturating_sub(arrived);
         let ttl = running.timers.renew(timer, arrived)?;
         running.graces.remove(&lease);
-        if is_first_renewal {
+        // A fleet also reconnects without an election: after a stall, or when a replica that forwards for it stops.
+        if is_first_renewal || left < ttl / 3 {
             running.reconnecting_until = running
                 .reconnecting_until
                 .max(now + running.resume_time * RECONNECT_FACTOR);
