@@ -12,6 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use crate::diagnosis::{DiagnosticStream, LastReadError};
+use crate::http2;
 use crate::keepalive::{KeepaliveStream, PING_TIMEOUT_OFF, TrafficCounter};
 use crate::network::{Listener, Network, Stream};
 
@@ -26,8 +27,9 @@ pub fn channel_endpoint(
     Ok(Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(connect_timeout)
         .tcp_nodelay(true)
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(16 << 20)
+        .initial_stream_window_size(http2::CHANNEL.stream_window)
+        .initial_connection_window_size(http2::CHANNEL.connection_window)
+        .http2_max_local_error_reset_streams(http2::CHANNEL.error_resets_max)
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(2))
         .keep_alive_while_idle(true))

@@ -18,6 +18,7 @@ pub mod entropy;
 mod files;
 mod grpc;
 mod high_descriptors;
+pub mod http2;
 mod keepalive;
 mod memory;
 mod network;

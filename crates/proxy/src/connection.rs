@@ -17,6 +17,7 @@ use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_api::v1::{Topology, WatchTopologyRequest};
 use quorate_etcd::proxy::HELLO_PATH;
+use quorate_host::http2::PROXY_UPSTREAM;
 use quorate_host::{KeepaliveStream, Network, PING_TIMEOUT_OFF};
 use quorate_types::ClusterId;
 use tokio::time::{sleep, timeout};
@@ -26,7 +27,7 @@ use tonic::{Code, Status};
 
 use crate::activity::Activity;
 use crate::grpc::{self, GRPC};
-use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, idle_interval};
+use crate::limits::idle_interval;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// This is longer, so that an overloaded replica does not spend its time on connections that were given up.
@@ -137,8 +138,9 @@ impl Http2Connection {
             let stream = KeepaliveStream::new(stream, tcp, KEEPALIVE_INTERVAL, || KEEPALIVE_TIMEOUT);
             let (sender, driver) = Builder::new(disconnect.clone())
                 .timer(TokioTimer::new())
-                .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+                .initial_stream_window_size(PROXY_UPSTREAM.stream_window)
+                .initial_connection_window_size(PROXY_UPSTREAM.connection_window)
+                .max_local_error_reset_streams(PROXY_UPSTREAM.error_resets_max)
                 .keep_alive_interval(KEEPALIVE_INTERVAL)
                 .keep_alive_timeout(PING_TIMEOUT_OFF)
                 .keep_alive_while_idle(true)

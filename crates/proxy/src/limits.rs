@@ -22,11 +22,6 @@ pub(crate) const REQUEST_BUDGET_BYTES: usize = 128 << 20;
 pub(crate) const RESPONSE_BUDGET_BYTES: usize = 64 << 20;
 /// More bytes than pings and renewals amount to, and than a path that loses large packets lets through.
 pub(crate) const LARGE_TRANSFER_BYTES: u64 = 16 << 10;
-/// The flow control window of one stream: what a replica may send before the client has read it.
-pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-/// The flow control window for all streams of a client. It is much larger, so that stalled watches do not
-/// block keepalives.
-pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 /// The maximum number of auth tokens that the proxy renews. Further tokens are forwarded without renewal.
 pub(crate) const TOKENS_MAX: usize = 16_384;
 pub(crate) const TOKEN_BYTES_MAX: usize = 2_048;

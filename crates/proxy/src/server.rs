@@ -16,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use quorate_host::http2::{CLIENT_PORT, PENDING_RESETS_MAX};
 use quorate_host::{
     BoxFuture, KeepaliveStream, Listener, Network, PING_TIMEOUT_OFF, Stream, Tcp, open_files_max,
 };
@@ -312,7 +313,10 @@ async fn serve_client(shared: Arc<ProxyState>, stream: Stream) {
                 .auto_date_header(false)
                 // Exceed `CALLS_MAX`, so that an excess call is rejected instead of queued in the client.
                 .max_concurrent_streams(2 * CALLS_MAX)
-                .max_pending_accept_reset_streams(CALLS_MAX as usize)
+                .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+                .max_local_error_reset_streams(CLIENT_PORT.error_resets_max)
+                .initial_stream_window_size(CLIENT_PORT.stream_window)
+                .initial_connection_window_size(CLIENT_PORT.connection_window)
                 .keep_alive_interval(ping_every)
                 .keep_alive_timeout(PING_TIMEOUT_OFF)
                 .serve_connection(io, service);

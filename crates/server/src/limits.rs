@@ -18,14 +18,8 @@ pub const TUNNEL_DIAL_TIMEOUT: Duration = Duration::from_secs(20);
 pub const TUNNEL_LINGER: Duration = Duration::from_millis(250);
 /// The maximum number of calls and streams that a replica forwards at once; further ones are rejected as overloaded.
 pub const FORWARDED_CALLS_MAX: u32 = 16_384;
-/// The HTTP/2 flow control window of a forwarded call between the replicas, in each direction.
-pub const FORWARDED_WINDOW_BYTES: u32 = 96 << 10;
 /// The maximum number of concurrent calls on one connection; further ones are rejected as overloaded.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
-/// The HTTP/2 flow control window of one stream.
-pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-/// The HTTP/2 flow control window of one connection.
-pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// A client that connects has this long to send the HTTP/2 preface, or to begin an HTTP/1 request.
 pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling

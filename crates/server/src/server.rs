@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::Router;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_host::http2::{CLIENT_PORT, PENDING_RESETS_MAX};
 use quorate_host::{Listener, PING_TIMEOUT_OFF, ServedConnection, Stream, open_files_max};
 use quorate_replica::Replica;
 use tokio::runtime::Handle;
@@ -29,8 +30,8 @@ use crate::forwarding::{Forwarder, Receiver};
 use crate::keepalive::Keepalive;
 use crate::lifecycle::{Lifecycle, StreamExecutor};
 use crate::limits::{
-    CLIENT_HEADER_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES,
-    GOAWAY_AGE_MIN, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
+    CLIENT_HEADER_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, GOAWAY_AGE_MIN,
+    STREAMS_PER_CONNECTION_MAX,
 };
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
@@ -335,12 +336,11 @@ impl ConnectionHandler {
             .auto_date_header(false)
             // Above `streams_max`, so that an excess call gets an error instead of waiting in the client.
             .max_concurrent_streams(2 * self.streams_max)
-            // With the default of 20, a busy replica would close a connection whose clients cancel many calls
-            // to move to a new leader, and break all the sessions on it.
-            .max_pending_accept_reset_streams(self.streams_max as usize)
+            .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+            .max_local_error_reset_streams(CLIENT_PORT.error_resets_max)
             .max_header_list_size(CLIENT_HEADER_BYTES_MAX)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(CLIENT_PORT.stream_window)
+            .initial_connection_window_size(CLIENT_PORT.connection_window)
             .keep_alive_interval(ping_interval)
             .keep_alive_timeout(PING_TIMEOUT_OFF);
         builder

@@ -9,6 +9,7 @@ use futures_util::future::{Shared, join};
 use h2::Ping;
 use h2::client::{Builder, SendRequest};
 use hyper::body::Bytes;
+use quorate_host::http2::FORWARDING;
 use quorate_host::{BoxFuture, KeepaliveStream};
 use quorate_replica::{Replica, dial_for_calls};
 use quorate_types::NodeId;
@@ -18,12 +19,11 @@ use tokio::time::{sleep, timeout};
 use tower::BoxError;
 
 use crate::lifecycle::Lifecycle;
-use crate::limits::{CLIENT_HEADER_BYTES_MAX, FORWARDED_CALLS_MAX, FORWARDED_WINDOW_BYTES, PING_INTERVAL};
+use crate::limits::{CLIENT_HEADER_BYTES_MAX, FORWARDED_CALLS_MAX, PING_INTERVAL};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// More than all streams together can fill, so that unread streams block no other.
-pub(super) const LINK_WINDOW_BYTES: u32 = (1 << 31) - 1;
-const _: () = assert!(FORWARDED_CALLS_MAX * FORWARDED_WINDOW_BYTES < LINK_WINDOW_BYTES);
+// All streams together cannot fill the connection's window, so unread streams block no other.
+const _: () = assert!(FORWARDED_CALLS_MAX * FORWARDING.stream_window < FORWARDING.connection_window);
 /// Above what a client can send, so that no client's headers end the shared connection.
 pub(super) const LINK_HEADER_BYTES_MAX: u32 = 2 * CLIENT_HEADER_BYTES_MAX;
 
@@ -86,11 +86,10 @@ async fn connect(replica: Replica, node: NodeId) -> Result<(Link, BoxFuture<'sta
     let socket = stream.socket();
     let stream = KeepaliveStream::new(stream, socket, PING_INTERVAL, || PING_INTERVAL);
     let (link, mut connection) = Builder::new()
-        .initial_window_size(FORWARDED_WINDOW_BYTES)
-        .initial_connection_window_size(LINK_WINDOW_BYTES)
+        .initial_window_size(FORWARDING.stream_window)
+        .initial_connection_window_size(FORWARDING.connection_window)
         .max_header_list_size(LINK_HEADER_BYTES_MAX)
-        // Clients may cancel any number of calls.
-        .max_local_error_reset_streams(None)
+        .max_local_error_reset_streams(FORWARDING.error_resets_max)
         .handshake(stream)
         .await?;
     let mut pings = connection

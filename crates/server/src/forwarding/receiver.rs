@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_host::http2::FORWARDING;
 use quorate_host::{KeepaliveStream, PING_TIMEOUT_OFF, Stream};
 use quorate_replica::{Replica, accept_call_connections};
 use quorate_types::{Member, NodeId};
@@ -19,9 +20,9 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::envelope;
-use super::links::{LINK_HEADER_BYTES_MAX, LINK_WINDOW_BYTES};
+use super::links::LINK_HEADER_BYTES_MAX;
 use crate::lifecycle::StreamExecutor;
-use crate::limits::{FORWARDED_CALLS_MAX, FORWARDED_WINDOW_BYTES, PING_INTERVAL};
+use crate::limits::{FORWARDED_CALLS_MAX, PING_INTERVAL};
 use crate::metrics::MeteredRoutes;
 
 /// More than a cluster has members.
@@ -58,11 +59,12 @@ impl Receiver {
             .auto_date_header(false)
             // A cancelled call frees its place at the sender before it does here.
             .max_concurrent_streams(2 * FORWARDED_CALLS_MAX)
+            // Many clients share this connection, and may cancel any number of calls.
             .max_pending_accept_reset_streams(usize::MAX)
-            .max_local_error_reset_streams(None)
+            .max_local_error_reset_streams(FORWARDING.error_resets_max)
             .max_header_list_size(LINK_HEADER_BYTES_MAX)
-            .initial_stream_window_size(FORWARDED_WINDOW_BYTES)
-            .initial_connection_window_size(LINK_WINDOW_BYTES)
+            .initial_stream_window_size(FORWARDING.stream_window)
+            .initial_connection_window_size(FORWARDING.connection_window)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT_OFF)
             .serve_connection(

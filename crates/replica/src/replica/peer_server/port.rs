@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use quorate_host::http2::{CHANNEL, PENDING_RESETS_MAX};
 use quorate_host::{Listener, Stream, incoming};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
@@ -46,8 +47,10 @@ pub(crate) fn serve(
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let server = tonic::transport::Server::builder()
-            .initial_stream_window_size(4 << 20)
-            .initial_connection_window_size(16 << 20)
+            .initial_stream_window_size(CHANNEL.stream_window)
+            .initial_connection_window_size(CHANNEL.connection_window)
+            .http2_max_local_error_reset_streams(CHANNEL.error_resets_max)
+            .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
             .http2_keepalive_interval(Some(Duration::from_secs(2)))
             .http2_keepalive_timeout(Some(Duration::from_secs(2)))
             .add_service(calls);
