@@ -37,6 +37,8 @@ const VERSION: u8 = 1;
 const PART_BYTES: usize = 3 * 1024;
 /// A flush takes milliseconds. One that takes this long may have missed its wakeup.
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
+/// Every write flushes itself, so sled's background thread only has to clean the file. It syncs the disk at each turn.
+const CLEANING_INTERVAL_MS: u64 = 3_600_000;
 const IDENTITY_KEY: &[u8] = b"identity";
 const SNAPSHOT_KEY: &[u8] = b"snapshot";
 const MEMBER_PREFIX: &[u8] = b"member";
@@ -82,7 +84,10 @@ impl DurableSled {
             permissions::create_directory(path).map_err(MetadataError::Io)?;
         }
         remove_unfinished_checkpoints(path).map_err(MetadataError::Io)?;
-        let config = sled::Config::new().path(path).cache_capacity(8 << 20);
+        let config = sled::Config::new()
+            .path(path)
+            .cache_capacity(8 << 20)
+            .flush_every_ms(Some(CLEANING_INTERVAL_MS));
         // A damaged sled may panic instead of returning an error.
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
         let sled = match opened {
