@@ -74,7 +74,7 @@ pub use services::leases::sessions::{SessionGrant, Sessions};
 pub use services::roles::RoleElections;
 pub use services::timestamps::{ClockSkew, TimestampError};
 #[doc(hidden)]
-pub use state::applied::run_blocking;
+pub use state::blocking::run_blocking;
 pub use state::memory::monitor::ProcessMemory;
 pub use state::memory::usage::default_quota;
 pub use state::quota::KvSpace;

@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::leadership::Leadership;
-use crate::state::applied::run_blocking;
+use crate::state::blocking::run_blocking;
 use context::JobContext;
 use leases::lessor::Lessor;
 use timestamps::TimestampOracle;

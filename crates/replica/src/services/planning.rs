@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::JobContext;
-use crate::state::applied::run_blocking;
+use crate::state::blocking::run_blocking;
 
 /// A new leader delays its first plan by this time, because clients are waiting for responses and the first
 /// plan reads all workers.

@@ -16,10 +16,9 @@ use arc_swap::ArcSwapOption;
 use quorate_machine::{DefragmentCursor, Machine, StateImage};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::{Index, LogTime, Position, Revision};
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
-use tokio::task::block_in_place;
 
+use super::blocking::run_blocking;
 use super::deletes::DeleteCount;
 use super::demand::CommitDemand;
 use super::quota::{KvSpace, QuotaGauge};
@@ -74,14 +73,6 @@ struct Waiter<'a> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.applied_state.index_waiters().waiters.remove(&self.key);
-    }
-}
-
-/// Runs blocking work. On a multi-threaded runtime, the other tasks of this thread move to another thread.
-pub fn run_blocking<T>(task: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => block_in_place(task),
-        _ => task(),
     }
 }
 

@@ -24,7 +24,8 @@ use super::snapshot_policy::LogGrowth;
 use super::types::{self, Entry, EntryResult, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::term::{LeaderTerm, LeaderTermChange};
-use crate::state::applied::{AppliedState, run_blocking};
+use crate::state::applied::AppliedState;
+use crate::state::blocking::{BlockingPace, run_blocking};
 use crate::state::deletes::DeleteCount;
 use crate::state::digests::Digests;
 
@@ -56,6 +57,7 @@ pub(crate) struct StateMachine {
     chunk_end: watch::Sender<Index>,
     /// The time spent on entries since the task last yielded.
     busy: Duration,
+    blocking_pace: BlockingPace,
     adopted: Option<SnapshotBuilder>,
 }
 
@@ -81,6 +83,7 @@ impl StateMachine {
             chunk_bytes: 0,
             chunk_end: watch::Sender::default(),
             busy: Duration::ZERO,
+            blocking_pace: BlockingPace::default(),
             adopted: None,
         }
     }
@@ -138,6 +141,7 @@ impl StateMachine {
                 let term = types::position(&entry.log_id).term;
                 let applied = decoded.and_then(|entry| {
                     if entry.is_bulk() {
+                        self.blocking_pace.count_call();
                         self.applied_state
                             .change_blocking(|machine| machine.apply_in_term(term, entry))
                     } else {
@@ -200,6 +204,7 @@ impl StateMachine {
                 self.busy = Duration::ZERO;
                 yield_now().await;
             }
+            self.blocking_pace.wait_if_due().await;
             let began = Instant::now();
             let applied = self.apply_entry(entry, &mut deletes).await?;
             let took = began.elapsed();
@@ -228,6 +233,8 @@ impl StateMachine {
         while let Some(records) = reader.next().await.map_err(Fault::Store)? {
             run_blocking(|| records.into_iter().try_for_each(|record| restorer.push(record)))
                 .map_err(invalid)?;
+            self.blocking_pace.count_call();
+            self.blocking_pace.wait_if_due().await;
         }
         let restored = run_blocking(|| restorer.finish()).map_err(invalid)?;
         if let Some(last) = &meta.last_log_id {

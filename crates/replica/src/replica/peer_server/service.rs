@@ -27,7 +27,7 @@ use crate::replica::components::Components;
 use crate::requests::messages;
 use crate::services::leases::lease_messages;
 use crate::services::members::forward::change_on_leader;
-use crate::state::applied::run_blocking;
+use crate::state::blocking::run_blocking;
 
 #[derive(Clone)]
 pub(crate) struct PeerService {

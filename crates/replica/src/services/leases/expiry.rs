@@ -16,7 +16,7 @@ use super::timers::LeaseKey;
 use crate::base::expiry::{Expired, Expiry};
 use crate::base::unavailable::Unavailable;
 use crate::services::context::JobContext;
-use crate::state::applied::run_blocking;
+use crate::state::blocking::run_blocking;
 use crate::state::watch::WatchCancelled;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -24,7 +24,7 @@ use super::timers::IdleLease;
 use crate::consensus::term::{LeaderTerm, LeaderTermChange};
 use crate::consensus::transport::wire;
 use crate::services::context::JobContext;
-use crate::state::applied::run_blocking;
+use crate::state::blocking::run_blocking;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
