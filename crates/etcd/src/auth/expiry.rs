@@ -24,6 +24,7 @@ pub(super) struct TokenUsage {
 struct Uses {
     last_use_by_id: BTreeMap<u128, Instant>,
     last_eviction: Option<Instant>,
+    was_full_after_eviction: bool,
 }
 
 impl TokenUsage {
@@ -65,6 +66,13 @@ impl Uses {
             self.last_eviction = Some(now);
             self.last_use_by_id
                 .retain(|_, used| now.saturating_duration_since(*used) < ttl);
+            let is_full = self.last_use_by_id.len() >= TOKENS_TRACKED_MAX;
+            if !std::mem::replace(&mut self.was_full_after_eviction, is_full) && is_full {
+                tracing::warn!(
+                    tokens = TOKENS_TRACKED_MAX,
+                    "the table of tokens in use is full, so further tokens expire one TTL after their login, even if they are used"
+                );
+            }
         }
         self.last_use_by_id.len() < TOKENS_TRACKED_MAX
     }

@@ -101,7 +101,8 @@ impl Bindings {
         }
     }
 
-    pub(super) fn close_by_server(&mut self, connection: u64, lease: i64) {
+    /// Records that the server closed a stream, or that the lease has ended.
+    pub(super) fn release(&mut self, connection: u64, lease: i64) {
         if let Some(tracked) = self.by_connection.get_mut(&(connection, lease)) {
             tracked.streams = tracked.streams.saturating_sub(1);
             if tracked.streams == 0 {
@@ -205,7 +206,7 @@ mod tests {
                 Begin(connection, lease) => assert!(bindings.add_stream(connection, lease, secs(1))),
                 Bind(connection, lease) => bindings.bind(connection, lease),
                 ClientCloses(connection, lease, at) => bindings.close_by_client(connection, lease, secs(at)),
-                ServerCloses(connection, lease) => bindings.close_by_server(connection, lease),
+                ServerCloses(connection, lease) => bindings.release(connection, lease),
             }
         }
         bindings

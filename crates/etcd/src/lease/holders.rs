@@ -24,9 +24,9 @@
 //! ([`super::outbox`]). The leader (`quorate-replica`) revokes the leases after the grace period, unless
 //! their holder returns. A new leader knows no holders, so it is sent the bindings and recent breaks again.
 //!
-//! All tables are bounded, and a lease that does not fit expires by TTL. Two programs that renew one lease
-//! through different replicas are not recognised: if one exits and the other does not renew within the grace
-//! period, the lease is revoked.
+//! All tables are bounded. A lease that does not fit expires by TTL, and the replica logs a warning. Two programs
+//! that renew one lease through different replicas are not recognised: if one exits and the other does not renew
+//! within the grace period, the lease is revoked.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -57,6 +57,9 @@ const RECONNECT_IDLE: Duration = Duration::from_millis(50);
 /// The timeout for sending a report to the leader. The report is then sent again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// How often a stream drops its leases that have ended. A client does not tell its stream of a revoke.
+const DROP_ENDED_EVERY: Duration = Duration::from_secs(10);
+const FULL_WARNING_EVERY: Duration = Duration::from_secs(60);
 /// A pause this long between two polls means that this process was frozen, for example by `SIGSTOP`.
 const FROZEN_AFTER: Duration = Duration::from_secs(3);
 /// The time that a replica needs after a freeze to notice the connections that closed meanwhile.
@@ -89,6 +92,28 @@ struct State {
     last_poll: Duration,
     /// Connections that ended before this time are ignored: this replica was frozen or had no leader.
     unreliable_until: Duration,
+    next_full_warning: Duration,
+}
+
+impl State {
+    fn warn_of_full_table(&mut self, table: &str, now: Duration) {
+        if now >= self.next_full_warning {
+            self.next_full_warning = now + FULL_WARNING_EVERY;
+            tracing::warn!(
+                table,
+                "a table of the lease policy is full, so further leases at this replica expire only by their TTL"
+            );
+        }
+    }
+
+    /// Returns false if the outbox is full.
+    fn queue(&mut self, report: Report, due: Duration, now: Duration) -> bool {
+        let is_queued = self.outbox.put(report, due);
+        if !is_queued {
+            self.warn_of_full_table("reports", now);
+        }
+        is_queued
+    }
 }
 
 impl<R: ReplicaApi> HolderTracker<R> {
@@ -105,6 +130,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
             last_sweep: Duration::ZERO,
             last_poll: Duration::ZERO,
             unreliable_until: Duration::ZERO,
+            next_full_warning: Duration::ZERO,
         };
         let inner = Inner {
             replica,
@@ -124,6 +150,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
             tracker: self.clone(),
             connection,
             opened_at: Instant::now(),
+            drop_ended_at: Instant::now() + DROP_ENDED_EVERY,
             has_request: Arc::default(),
             leases: BTreeSet::new(),
             is_bound: false,
@@ -186,8 +213,11 @@ impl<R: ReplicaApi> HolderTracker<R> {
     fn evaluate_breaks(&self, state: &mut State, now: Duration) -> usize {
         let mut spared = 0;
         let waits = [Duration::ZERO, self.inner.silent_after];
-        for (detector, wait) in [&mut state.closed, &mut state.timed_out].into_iter().zip(waits) {
-            let Some((broken, is_burst)) = detector.take(now) else {
+        for (breaks, wait) in [state.closed.take(now), state.timed_out.take(now)]
+            .into_iter()
+            .zip(waits)
+        {
+            let Some((broken, is_burst)) = breaks else {
                 continue;
             };
             if is_burst {
@@ -213,8 +243,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
                     what: HolderEventKind::Disconnected(lease),
                 };
                 for lease in &broken.leases {
-                    // If the outbox is full, the lease expires by TTL.
-                    state.outbox.put(report(*lease), broken.at + wait);
+                    state.queue(report(*lease), broken.at + wait, now);
                 }
             }
         }
@@ -268,16 +297,15 @@ impl<R: ReplicaApi> HolderTracker<R> {
     fn resend_to_new_leader(&self) {
         let now = self.now();
         let mut state = self.state();
-        let State { bindings, outbox, .. } = &mut *state;
-        outbox.on_leader_change();
-        for (connection, lease, at) in bindings.last_renewals() {
+        state.outbox.on_leader_change();
+        for (connection, lease, at) in Vec::from_iter(state.bindings.last_renewals()) {
             let report = Report {
                 connection,
                 host: 0,
                 at,
                 what: HolderEventKind::Renewed(lease),
             };
-            if !outbox.put(report, now) {
+            if !state.queue(report, now, now) {
                 break;
             }
         }
@@ -333,6 +361,7 @@ pub(super) struct TrackedStream<R: ReplicaApi> {
     tracker: HolderTracker<R>,
     connection: Connection,
     opened_at: Instant,
+    drop_ended_at: Instant,
     has_request: Arc<AtomicBool>,
     /// The leases for which this stream has a binding.
     leases: BTreeSet<i64>,
@@ -351,11 +380,11 @@ impl<R: ReplicaApi> TrackedStream<R> {
         Arc::clone(&self.has_request)
     }
 
-    pub(super) fn next_tick(&self) -> Option<Instant> {
+    pub(super) fn next_tick(&self) -> Instant {
         match (self.is_idle_checked, self.is_bound) {
-            (false, _) => Some(self.opened_at + RECONNECT_IDLE),
-            (true, false) => Some(self.opened_at + BINDS_AFTER),
-            (true, true) => None,
+            (false, _) => self.opened_at + RECONNECT_IDLE,
+            (true, false) => self.opened_at + BINDS_AFTER,
+            (true, true) => self.drop_ended_at,
         }
     }
 
@@ -374,6 +403,24 @@ impl<R: ReplicaApi> TrackedStream<R> {
                 state.bindings.bind(self.connection.id(), *lease);
             }
         }
+        if Instant::now() >= self.drop_ended_at {
+            self.drop_ended_at = Instant::now() + DROP_ENDED_EVERY;
+            self.drop_ended_leases();
+        }
+    }
+
+    fn drop_ended_leases(&mut self) {
+        // A replica that is behind may lack a lease that the leader has just renewed.
+        let replica = &self.tracker.inner.replica;
+        let Some(image) = replica.read_stale().ok().filter(|_| !replica.is_behind()) else {
+            return;
+        };
+        for lease in self
+            .leases
+            .extract_if(.., |lease| image.kv_lease(*lease).is_none())
+        {
+            self.tracker.state().bindings.release(self.connection.id(), lease);
+        }
     }
 
     fn report_reconnect(&self) {
@@ -385,7 +432,7 @@ impl<R: ReplicaApi> TrackedStream<R> {
             what: HolderEventKind::Reconnected,
         };
         // If the outbox is full, the report is lost and the client must renew within the grace period.
-        self.tracker.state().outbox.put(report, at);
+        self.tracker.state().queue(report, at, at);
         self.tracker.inner.wake.notify_one();
     }
 
@@ -405,6 +452,8 @@ impl<R: ReplicaApi> TrackedStream<R> {
             if self.is_bound {
                 state.bindings.bind(id, lease);
             }
+        } else {
+            state.warn_of_full_table("leases", now);
         }
     }
 
@@ -419,7 +468,7 @@ impl<R: ReplicaApi> Drop for TrackedStream<R> {
         let mut state = self.tracker.state();
         for lease in &self.leases {
             if self.is_closed_by_server {
-                state.bindings.close_by_server(id, *lease)
+                state.bindings.release(id, *lease)
             } else {
                 state.bindings.close_by_client(id, *lease, now)
             }

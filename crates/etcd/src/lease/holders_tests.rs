@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use quorate_api::etcdserverpb::LeaseKeepAliveRequest;
 use quorate_host::{EndReason, ServedConnection};
+use quorate_kv::KvCommand;
 use quorate_replica::HolderEventKind;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -16,6 +17,7 @@ use super::holders::HolderTracker;
 use super::keep_alive::{self, Renewer};
 use super::policy::LeasePolicy;
 use crate::auth::{AuthGuard, Credentials};
+use crate::replica_api::ReplicaApi;
 use crate::testing::TestReplica;
 
 const GRACE: Duration = Duration::from_secs(1);
@@ -311,4 +313,19 @@ async fn a_replica_that_has_lost_the_leader_does_not_report_unresponsive_clients
 #[tokio::test(start_paused = true)]
 async fn the_default_policy_needs_no_tracker() {
     assert!(HolderTracker::new(TestReplica::new(), &LeasePolicy::default()).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_stays_open_drops_its_ended_leases() {
+    let fixture = Fixture::with_leases(&[7, 8]);
+    let served = ServedConnection::new(None);
+    let _stream = fixture.keep_alive_on(&served, &[7, 8]);
+    sleep(ms(25_000)).await;
+    let revoke = KvCommand::RevokeLease { lease: 7 }.into();
+    let revoked = fixture.replica.propose(revoke, Instant::now() + GRACE).await;
+    revoked.unwrap().unwrap();
+    sleep(ms(10_000)).await;
+    served.report_end(EndReason::ClosedByClient);
+    sleep(GRACE).await;
+    assert_eq!(fixture.reported(), disconnect_reports(&[8]));
 }

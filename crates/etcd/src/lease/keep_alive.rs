@@ -71,7 +71,7 @@ where
     Box::pin(stream::unfold(state, |state| async move {
         let (mut responses, shutdown, mut leader_lost, mut rejection, mut tracked) = state?;
         let response = loop {
-            let tick = tracked.as_ref().and_then(TrackedStream::next_tick);
+            let tick = tracked.as_ref().map(TrackedStream::next_tick);
             tokio::select! {
                 biased;
                 response = responses.next() => break response?,
