@@ -52,6 +52,7 @@ pub use base::unavailable::Unavailable;
 pub use consensus::failover::detector::SilenceDetector;
 pub use consensus::failover::transfer::TransferError;
 #[doc(hidden)]
+pub use consensus::health::fitness::Fitness;
 pub use consensus::liveness::peer_table::LinkTotals;
 pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::fork::{ForkError, Forked};
@@ -59,7 +60,7 @@ pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::bootstrap::repair::may_repair;
 pub use replica::forwarding::{accept_call_connections, dial_for_calls};
 pub use replica::handle::{Replica, StaleRead};
-pub use replica::leader_priority::{decline_leadership, leader_priorities};
+pub use replica::leader_priority::{decline_leadership, leader_priorities, successor_fitness};
 pub use replica::recent_lead::wait_for_recent_lead;
 pub use replica::reports::ReportError;
 pub use replica::session_evidence::{

@@ -1,9 +1,11 @@
 //! Transfers leadership away from a replica on which the program cannot work. A failure that every replica shares
 //! finds no successor, so it causes hardly any further elections.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_types::{Member, Term};
+use quorate_replica::{Fitness, successor_fitness};
+use quorate_types::{Member, NodeId, Term};
 use tokio::time::{Instant, sleep};
 
 use super::undecodable::OtherBuilds;
@@ -116,7 +118,8 @@ impl Supervisor {
             });
         self.search = Some(search);
         let peers = store.ask_peers(|_, is_voter| is_voter).await?;
-        if let Some(member) = successor(search, &store.own_report()?, &peers) {
+        let fitness = |node| successor_fitness(&store.replica, node);
+        if let Some(member) = successor(search, &store.own_report()?, &peers, fitness) {
             // The awaited member may have caught up just now, and be unable to decode the row too.
             self.other_builds.review(store).await?;
             if must_stop && store.own_report()?.can_lead {
@@ -134,7 +137,12 @@ impl Supervisor {
     }
 }
 
-fn successor<'a>(search: Search, own: &Report, peers: &'a [(Member, PeerState)]) -> Option<&'a Member> {
+fn successor<'a>(
+    search: Search,
+    own: &Report,
+    peers: &'a [(Member, PeerState)],
+    fitness: impl Fn(NodeId) -> Fitness,
+) -> Option<&'a Member> {
     let reports = peers.iter().filter_map(|(_, state)| state.report());
     let worked_term = reports
         .map(|report| report.worked_term)
@@ -154,14 +162,15 @@ fn successor<'a>(search: Search, own: &Report, peers: &'a [(Member, PeerState)])
     peers
         .iter()
         .filter(|(_, state)| can_do_better(state))
-        .min_by_key(|(_, state)| state.report().map_or(0, |report| report.failed_term))
+        .min_by_key(|(member, state)| {
+            let failed_term = state.report().map_or(0, |report| report.failed_term);
+            (Reverse(fitness(member.node)), failed_term)
+        })
         .map(|(member, _)| member)
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_types::NodeId;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -183,7 +192,9 @@ mod tests {
             started: Instant::now(),
             revision: 0,
         };
-        let next = || successor(search, &Report::default(), &peers).map(|member| member.node);
+        let next = || {
+            successor(search, &Report::default(), &peers, |_| Fitness::default()).map(|member| member.node)
+        };
         assert_eq!(next(), None);
         sleep(TASK_RETRY_AFTER).await;
         assert_eq!(next(), Some(NodeId(2)));

@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use super::failover::crash::LeaderDownReport;
 use super::failover::observations::LeaderObservations;
 use super::failover::transfer::LeadershipTransfers;
+use super::health::fitness::Fitness;
 use super::health::table::HealthTable;
 use super::liveness::peer_table::PeerTable;
 use super::membership::MemberError;
@@ -221,6 +222,17 @@ impl Consensus {
         }
     }
 
+    pub(crate) fn fitness(&self, node: NodeId) -> Fitness {
+        let server = self.raft.server_metrics();
+        let voters = server
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .voter_ids()
+            .collect();
+        Fitness::of(node, &voters, &self.health, &self.peer_table)
+    }
+
     pub(crate) fn latest_members(&self) -> LatestMembers {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
@@ -264,6 +276,7 @@ impl Consensus {
             connected: others()
                 .filter(|node| self.peer_table.peer(*node).connected_boot.is_some())
                 .collect(),
+            fitness: others().map(|node| (node, self.fitness(node))).collect(),
             members,
         }
     }

@@ -48,6 +48,7 @@ use crate::base::profile::Timing;
 use crate::base::tasks::TaskGroup;
 use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
+use crate::state::memory::gauge::MemoryGauge;
 
 /// The most crash reports queued for the election task. More are dropped, and the election timeout applies.
 const CRASH_REPORTS_MAX: usize = 64;
@@ -68,6 +69,7 @@ pub(crate) struct ConsensusSetup<'a> {
     pub(crate) clock: &'a Arc<dyn Clock>,
     pub(crate) applied_state: &'a AppliedState,
     pub(crate) peer_table: &'a Arc<PeerTable>,
+    pub(crate) memory: &'a Arc<MemoryGauge>,
     pub(crate) metrics: &'a Arc<Metrics>,
     pub(crate) faults: &'a Faults,
     pub(crate) tasks: &'a TaskGroup,
@@ -186,13 +188,13 @@ impl ConsensusSetup<'_> {
 
     fn health_table(&self, raft: Raft) -> HealthTable {
         let (stopping, program_declines) = (self.stopping.clone(), self.program_declines.clone());
-        let priority = self.leader_priority;
+        let (priority, memory) = (self.leader_priority, Arc::clone(self.memory));
         HealthTable::new(move || {
             let applied = raft.data_metrics().borrow_watched().last_applied;
             let program_declines = *program_declines.borrow();
             Candidacy {
                 priority,
-                declines: *stopping.borrow() || program_declines == Some(true),
+                declines: *stopping.borrow() || memory.has_alarm() || program_declines == Some(true),
                 has_program: program_declines.is_some(),
                 applied: Index(applied.map_or(0, |last| last.index)),
             }

@@ -163,6 +163,7 @@ impl StartupTask {
             clock,
             applied_state: &applied_state,
             peer_table: &inner.peer_table,
+            memory: &inner.memory,
             metrics: &inner.metrics,
             faults: &inner.faults,
             tasks: &inner.background_tasks,

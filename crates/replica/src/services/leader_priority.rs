@@ -1,4 +1,4 @@
-//! Returns the leadership to a voter with a higher priority, once that voter has been healthy and current for a while.
+//! Returns the leadership to a voter with a higher priority, once that voter has been fit to lead for a while.
 //!
 //! This is an ordinary transfer by a working leader, so it has no part in an election. Every replica counts the short
 //! tenures of the others, because any of them may lead next.
@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_types::{BootId, Index, Member, NodeId};
+use quorate_types::{BootId, Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -69,8 +69,6 @@ pub(crate) struct PriorityTask {
     backoff: Backoff,
     /// By process, so that a restart between two checks counts too.
     preferred: BTreeMap<BootId, Preferred>,
-    /// A voter is current if it has applied what this replica had at the previous check.
-    applied_before: Index,
 }
 
 impl PriorityTask {
@@ -79,7 +77,6 @@ impl PriorityTask {
             consensus,
             backoff: Backoff::default(),
             preferred: BTreeMap::new(),
-            applied_before: Index(0),
         }
     }
 
@@ -116,19 +113,15 @@ impl PriorityTask {
         let Consensus {
             health, peer_table, ..
         } = &self.consensus;
-        let (own, findings) = (health.own_candidacy(), health.findings());
-        let applied_before = std::mem::replace(&mut self.applied_before, own.applied);
+        let own = health.own_candidacy();
         let before = std::mem::take(&mut self.preferred);
         for (member, is_voter) in self.consensus.latest_members().members {
             let node = member.node;
             let Some((boot, candidacy)) = peer_table.live_boot(node).zip(health.candidacy(node)) else {
                 continue;
             };
-            let priority = candidacy.effective_priority();
-            let is_slow = findings.degraded.contains_key(&node) || findings.slow_links.contains_key(&node);
-            let lacks_program = own.has_program && !candidacy.has_program;
-            let is_fit = is_voter && !is_slow && !lacks_program && candidacy.applied >= applied_before;
-            if is_fit && priority > own.priority {
+            let priority = candidacy.priority;
+            if is_voter && priority > own.priority && self.consensus.fitness(node).is_fit() {
                 let healthy_since = before
                     .get(&boot)
                     .map_or_else(Instant::now, |known| known.healthy_since);

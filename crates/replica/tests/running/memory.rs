@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use quorate_coordinator::{AllocId, CreateDatabase, DropDatabase};
 use quorate_kv::{KvCommand, KvOp, KvPut, KvRange, KvTxn};
 use quorate_machine::{Command, RequestId};
-use quorate_replica::{ProcessMemory, Profile, Replica};
+use quorate_replica::{ProcessMemory, Profile, Replica, successor_fitness};
 use quorate_types::ClientId;
 
-use crate::harness::{TIMEOUT, TestCluster, in_30s};
+use crate::harness::{TIMEOUT, TestCluster, in_30s, poll_until};
 
 /// The state may take a quarter of this, and counts as a cause of high memory use from an eighth.
 const LIMIT: u64 = 800_000;
@@ -297,4 +297,28 @@ async fn defragmentation_moves_rows_and_changes_nothing_even_if_it_is_interrupte
         598,
         "the two rows that the history shares must stay"
     );
+}
+
+#[tokio::test]
+#[ignore = "in real time; the gate runs it"]
+async fn a_replica_with_an_alarm_is_not_chosen_as_the_successor() {
+    let (_cluster, hosts) = start(100 * LIMIT, u64::MAX).await;
+    // With equal logs, the higher node id would win.
+    let [(leader, _), mut full, mut other] = hosts;
+    if full.0.status().node < other.0.status().node {
+        std::mem::swap(&mut full, &mut other);
+    }
+    write(&leader, put(0..3, 100_000)).await;
+    full.1.limit.store(LIMIT, SeqCst);
+    full.1.used.store(LIMIT, SeqCst);
+    let fitness = |replica: &Replica| successor_fitness(&leader, replica.status().node.unwrap());
+    poll_until("the alarm", || full.0.has_memory_alarm().then_some(())).await;
+    // This outlasts the next report, and any lag from the put.
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    poll_until("its report", || {
+        (fitness(&full.0) < fitness(&other.0)).then_some(())
+    })
+    .await;
+    let leadership = leader.transfer_leadership(None, in_30s()).await.unwrap();
+    assert_eq!(leadership.leader.map(|member| member.node), other.0.status().node);
 }

@@ -105,7 +105,7 @@ fn a_stopping_leader_hands_over_to_the_next_priority_for_good() {
 
 #[test]
 fn a_sick_or_declining_replica_leads_only_after_it_has_recovered() {
-    let faults: [fn(&Cluster, bool); 3] = [
+    let faults: [fn(&Cluster, bool); 4] = [
         |cluster, is_on| cluster.disks[0].stall(is_on),
         |cluster, is_on| {
             cluster
@@ -113,6 +113,12 @@ fn a_sick_or_declining_replica_leads_only_after_it_has_recovered() {
                 .block(move |flow| is_on && flow.touches(0) && flow.bytes > 1_400)
         },
         |cluster, is_on| decline_leadership(&cluster.replicas[0], is_on),
+        // The preferred replica would cut off the third.
+        |cluster, is_on| {
+            cluster
+                .network
+                .block(move |flow| is_on && flow.touches(0) && flow.touches(1))
+        },
     ];
     for set_fault in faults {
         paused::run(async {
@@ -121,6 +127,30 @@ fn a_sick_or_declining_replica_leads_only_after_it_has_recovered() {
             cluster.assert_no_election().await;
             set_fault(&cluster, false);
             assert!(cluster.time_until_leader(0).await >= Duration::from_secs(10));
+        });
+    }
+}
+
+#[test]
+fn a_replica_that_is_down_for_all_does_not_keep_the_preferred_one_from_leading() {
+    paused::run(async {
+        let cluster = Cluster::new([1, 0, 0]).await;
+        cluster.network.block(|flow| flow.touches(1));
+        assert!(cluster.time_until_leader(0).await < 2 * WAIT);
+    });
+}
+
+#[test]
+fn a_stopping_leader_takes_a_fit_successor_or_else_any() {
+    for (declining, successor) in [(&[0][..], 1), (&[0, 1][..], 0)] {
+        paused::run(async {
+            let cluster = Cluster::new([1, 0, 1]).await;
+            for index in declining {
+                decline_leadership(&cluster.replicas[*index], true);
+            }
+            sleep(Duration::from_secs(1)).await;
+            cluster.replicas[2].prepare_stop().await;
+            assert_eq!(cluster.time_until_leader(successor).await, Duration::ZERO);
         });
     }
 }

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::observations::LeaderObservations;
 use super::waits;
 use crate::base::leadership::Leadership;
+use crate::consensus::health::fitness::Fitness;
 use crate::consensus::health::table::HealthTable;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::raft::instance::{Raft, current_vote, effective_membership, member_name};
@@ -266,8 +267,8 @@ impl TransferTask {
             .collect()
     }
 
-    /// The connected voters, best first: those that are nearly caught up, then those that are not degraded, then
-    /// those with every committed entry by priority, then by matched index.
+    /// The connected voters, best first: those whose log is nearly complete, then by [`Fitness`], then those
+    /// with every committed entry by priority, then by matched index.
     fn candidates(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -276,6 +277,7 @@ impl TransferTask {
             let replication = metrics.replication.as_ref()?;
             replication.get(node)?.as_ref().map(openraft::LogId::index)
         };
+        let all_voters = effective_membership(&self.raft).voter_ids().collect();
         let mut candidates: Vec<_> = self
             .voters()
             .into_iter()
@@ -283,17 +285,10 @@ impl TransferTask {
                 let matched = matched(&node).unwrap_or(0);
                 let near = last.saturating_sub(matched) <= LAG_ENTRIES_MAX;
                 let is_connected = self.peer_table.peer(node).connected_boot.is_some();
-                let is_current = matched >= committed && self.peer_table.live_boot(node).is_some();
+                let fitness = Fitness::of(node, &all_voters, &self.health, &self.peer_table);
                 let candidacy = self.health.candidacy(node).unwrap_or_default();
-                let priority = is_current.then_some(candidacy.effective_priority());
-                (
-                    is_connected,
-                    near,
-                    !self.health.is_degraded(node),
-                    priority,
-                    matched,
-                    node,
-                )
+                let priority = (matched >= committed).then_some(candidacy.priority);
+                (is_connected, near, fitness, priority, matched, node)
             })
             .filter(|(is_connected, ..)| *is_connected)
             .collect();

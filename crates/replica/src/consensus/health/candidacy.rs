@@ -7,7 +7,7 @@ use crate::consensus::transport::wire;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Candidacy {
     pub(crate) priority: i32,
-    /// It is stopping, or its program could not work as the leader.
+    /// It is stopping, has a memory alarm, or its program could not work as the leader.
     pub(crate) declines: bool,
     pub(crate) applied: Index,
     /// A program can register its code for the leader long after its replica has started.

@@ -10,6 +10,7 @@
 mod backoff;
 pub(crate) mod candidacy;
 pub(crate) mod delays;
+pub(crate) mod fitness;
 pub(crate) mod monitor;
 mod probe;
 pub(crate) mod table;

@@ -26,6 +26,8 @@ use crate::consensus::transport::peers::Peers;
 
 /// A peer's report counts for this long, so that a verdict ends soon after the healthy majority does.
 const REPORT_TTL: Duration = Duration::from_secs(1);
+/// These span a second, which leaves time for a peer to apply an entry and to report that.
+const APPLIED_SAMPLES: usize = 6;
 /// Busy hosts pause processes for tens of milliseconds, and TCP needs 200 ms to resend a packet.
 const LINK_LIMIT_MIN: Duration = Duration::from_millis(100);
 
@@ -114,7 +116,12 @@ impl HealthMonitor {
             let committed = metrics.cluster_committed.map(|last| last.index);
             meters.commits.sample(now, committed, metrics.last_log_index)
         };
+        let applied = self.table.own_candidacy().applied;
         let mut state = self.table.state();
+        if state.recently_applied.len() == APPLIED_SAMPLES {
+            state.recently_applied.pop_front();
+        }
+        state.recently_applied.push_back(applied);
         let links = state.links.iter_mut();
         let links = links.filter_map(|(node, link)| Some((*node, link.sample(now)?)));
         state.own_report.links = links.collect();

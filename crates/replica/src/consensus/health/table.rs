@@ -1,9 +1,9 @@
 //! The measurements, reports and findings that the probes, the monitor and the rest of the replica share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use quorate_types::{NodeId, Term};
+use quorate_types::{Index, NodeId, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -24,6 +24,8 @@ pub(super) struct State {
     /// Each peer's last report, and when this replica asked for it.
     pub(super) reports: BTreeMap<NodeId, (DelayReport, Instant)>,
     pub(super) own_report: DelayReport,
+    /// This replica's applied index at each sample of the last second, oldest first.
+    pub(super) recently_applied: VecDeque<Index>,
     pub(super) findings: Findings,
 }
 

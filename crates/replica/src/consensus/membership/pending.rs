@@ -122,6 +122,7 @@ mod tests {
     fn view() -> ClusterView {
         let members = [member(1, "a", "a:1"), member(6, "b", "b:1")];
         ClusterView {
+            fitness: std::collections::BTreeMap::new(),
             me: NodeId(1),
             voters: [NodeId(1)].into(),
             members: members.map(|member| (member.node, member)).into(),

@@ -6,6 +6,7 @@ use quorate_types::limits::{CLUSTER_SIZES, VOTERS_MAX};
 use quorate_types::{Incarnation, Member, MemberName, NodeId};
 
 use super::{JoiningReplica, MemberChange, MemberError, NEW_VOTERS, OLD_VOTERS};
+use crate::consensus::health::fitness::Fitness;
 
 /// A learner that lags by at most this many entries has caught up. It can apply them in less than a second,
 /// so promoting it does not stall the cluster.
@@ -23,6 +24,7 @@ pub(crate) struct ClusterView {
     pub(crate) matched: BTreeMap<NodeId, u64>,
     /// The other members whose crash-detection connection is up.
     pub(crate) connected: BTreeSet<NodeId>,
+    pub(crate) fitness: BTreeMap<NodeId, Fitness>,
 }
 
 impl ClusterView {
@@ -170,7 +172,13 @@ pub(crate) fn change(view: &ClusterView, request: &MemberChange) -> Result<Chang
     if request.remove.contains(&view.me) {
         // Choose among the voters that stay, because a leaving voter would have to transfer again.
         let staying = voters.iter().copied().filter(|node| view.is_reachable(*node));
-        let best = staying.max_by_key(|node| (view.voters.contains(node), view.matched.get(node).copied()));
+        let best = staying.max_by_key(|node| {
+            (
+                view.voters.contains(node),
+                view.fitness.get(node),
+                view.matched.get(node),
+            )
+        });
         return best
             .map(|to| ChangeStep::TransferLeadership { to })
             .ok_or(MemberError::LastVoter);

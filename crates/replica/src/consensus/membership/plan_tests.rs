@@ -41,6 +41,7 @@ fn view(voters: &[u64], learners: &[u64]) -> ClusterView {
         last_log_index: 5_000,
         matched: others().map(|node| (node, 5_000)).collect(),
         connected: others().collect(),
+        fitness: others().map(|node| (node, Fitness::FIT)).collect(),
     }
 }
 
@@ -51,6 +52,12 @@ fn disconnected(mut view: ClusterView, gone: &[u64]) -> ClusterView {
 
 fn lagging(mut view: ClusterView, node: u64, matched: u64) -> ClusterView {
     view.matched.insert(NodeId(node), matched);
+    view
+}
+
+fn unfit(mut view: ClusterView, nodes: &[u64]) -> ClusterView {
+    view.fitness
+        .extend(nodes.iter().map(|node| (NodeId(*node), Fitness::default())));
     view
 }
 
@@ -192,6 +199,18 @@ fn changes_are_planned_or_rejected() {
             lagging(five(), 4, 4_999),
             request(&[], &[1, 5], false),
             "transfer to 3",
+        ),
+        (
+            "a fit voter takes over, although others have more of the log",
+            unfit(lagging(five(), 2, 4_999), &[3, 4]),
+            request(&[], &[1, 5], false),
+            "transfer to 2",
+        ),
+        (
+            "the leader leaves although no voter is fit",
+            unfit(five(), &[2, 3, 4]),
+            request(&[], &[1, 5], false),
+            "transfer to 4",
         ),
         (
             "a reachable voter takes over",
