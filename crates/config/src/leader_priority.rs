@@ -6,10 +6,11 @@ use crate::value::excerpt;
 
 const PRIORITY_MAX: i32 = 1_000_000;
 
-/// The priority of the replica `name`. A list may name replicas that join later, and gives 0 to those that it lacks.
-pub(crate) fn parse(text: &str, name: &str) -> Result<i32, String> {
+/// The priority of the replica `name`, and the names in the list. A list may name replicas that join later, and gives
+/// 0 to those that it lacks.
+pub(crate) fn parse(text: &str, name: &str) -> Result<(i32, Vec<String>), String> {
     if !text.contains('=') {
-        return number(text);
+        return Ok((number(text)?, Vec::new()));
     }
     let mut priorities = BTreeMap::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
@@ -21,7 +22,8 @@ pub(crate) fn parse(text: &str, name: &str) -> Result<i32, String> {
             return Err(format!("{} is listed twice", excerpt(replica)));
         }
     }
-    Ok(priorities.get(name).copied().unwrap_or(0))
+    let own = priorities.get(name).copied().unwrap_or(0);
+    Ok((own, priorities.into_keys().map(str::to_owned).collect()))
 }
 
 fn number(text: &str) -> Result<i32, String> {
@@ -49,8 +51,9 @@ mod tests {
             (" b = -4 , ", -4),
             ("a=2", 0),
         ] {
-            assert_eq!(parse(text, "b"), Ok(want), "{text}");
+            assert_eq!(parse(text, "b").unwrap().0, want, "{text}");
         }
+        assert_eq!(parse("c=1, a=2", "b").unwrap().1, ["a", "c"]);
         for text in [
             "high",
             "1.5",

@@ -66,6 +66,8 @@ pub struct Settings {
     pub leader_silence_min: Option<Duration>,
     /// The leadership returns to a healthy voter with a higher priority.
     pub leader_priority: i32,
+    /// The names in `leader_priority`, if it is a list.
+    pub leader_priority_names: Vec<String>,
     /// Whether a second process shares the memory. With `None`, the program decides.
     pub memory_holder: Option<bool>,
     /// How long a worker has to resume its session.
@@ -211,7 +213,8 @@ impl Settings {
         let mode = values.parse("auto-compaction-mode", |text| {
             keyword(text, ["periodic", "revision"])
         })?;
-        let leader_priority = values.parse("leader-priority", |text| leader_priority::parse(text, &name))?;
+        let (leader_priority, leader_priority_names) =
+            values.parse("leader-priority", |text| leader_priority::parse(text, &name))?;
         Ok(Self {
             name,
             replicas,
@@ -235,6 +238,7 @@ impl Settings {
                 value::millis(text, 10..=2_000).map(Duration::from_millis)
             })?,
             leader_priority,
+            leader_priority_names,
             memory_holder: values.optional("memory-holder", boolean)?,
             session_grace: millis("session-grace-ms")?,
             compaction: values.parse("auto-compaction-retention", |text| {

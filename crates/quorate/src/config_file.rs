@@ -61,6 +61,10 @@ impl Builder {
             .audit_writes(settings.audit_writes)
             .leases(settings.leases)
             .drain_timeout(settings.drain_timeout);
+        builder
+            .0
+            .leader_priority_names
+            .clone_from(&settings.leader_priority_names);
         if let Some(domain) = &settings.peers_dns {
             builder = builder.peers_dns(domain);
         }

@@ -42,6 +42,7 @@ pub(crate) struct StartOptions {
     pub(crate) profile: Profile,
     pub(crate) leader_silence_min: Option<Duration>,
     pub(crate) leader_priority: i32,
+    pub(crate) leader_priority_names: Vec<String>,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) session_grace: Duration,
     pub(crate) compaction: Option<AutoCompaction>,
@@ -92,6 +93,7 @@ impl Default for StartOptions {
             profile: Profile::default(),
             leader_silence_min: None,
             leader_priority: 0,
+            leader_priority_names: Vec::new(),
             snapshot: SnapshotEvery::default(),
             session_grace: SESSION_GRACE_DEFAULT,
             compaction: None,
@@ -174,6 +176,7 @@ impl StartOptions {
                  Builder::auto_compaction, or set auto_compaction_retention"
             );
         }
+        warn_of_unknown_priority_names(&self.leader_priority_names, &config);
         let stats_store = Arc::clone(&store);
         let requires_client_auth = self.is_login_required || self.tls.requires_client_certificates();
         let (health, hooks) = self.application.health(&self.version, requires_client_auth);
@@ -309,6 +312,18 @@ impl StartOptions {
             }
         }
         Ok((config, self.storage.clone().ok_or(StartError::NoStore)?))
+    }
+}
+
+/// This is no error, because the name may be that of a replica that joins later.
+fn warn_of_unknown_priority_names(names: &[String], config: &ReplicaConfig) {
+    for name in names {
+        if !config.listed.iter().any(|replica| replica.name.as_str() == name) {
+            tracing::warn!(
+                name,
+                "leader_priority has a name that is not in the list of replicas; a replica whose name is misspelt gets 0"
+            );
+        }
     }
 }
 
