@@ -118,6 +118,8 @@ pub(super) fn assemble(
         barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         etcd_membership: shared.config.etcd_membership,
+        // As in etcd, the peer URL in etcd's flags counts only at the first start.
+        unrecorded: (!shared.config.etcd_membership).then(|| shared.bootstrap.own_config().clone()),
     };
     let (member_manager, manager_task) = manager_setup.start(stop());
     tasks.spawn(manager_task);

@@ -99,7 +99,7 @@ async fn a_leader_transfers_leadership_before_it_moves_and_only_one_moves_at_a_t
 
 #[tokio::test]
 #[ignore = "in real time; the gate runs it"]
-async fn a_single_member_must_restart_at_its_new_address_before_the_member_update() {
+async fn a_single_member_records_its_new_address_only_when_it_restarts_there() {
     let mut cluster = TestCluster::started(1).await;
     let id = node_id(&cluster, 0);
     cluster.assign_new_host(0);
@@ -112,9 +112,26 @@ async fn a_single_member_must_restart_at_its_new_address_before_the_member_updat
     cluster.crash(0);
     cluster.start(0).await;
     cluster.leader().await;
-    update(&cluster, 0, id, 0).await.unwrap();
     let known_leader = || cluster.replica(0).leadership().borrow().leader.clone();
     let is_there =
         || known_leader().filter(|leader| leader.client_address == cluster.listed[0].client_address);
     poll_until("clients are sent to the new address", is_there).await;
+    update(&cluster, 0, id, 0).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "in real time; the gate runs it"]
+async fn a_single_member_that_has_moved_can_grow_at_once() {
+    let mut cluster = TestCluster::started(1).await;
+    cluster.assign_new_host(0);
+    cluster.crash(0);
+    cluster.start(0).await;
+    let learner = cluster.join().await;
+    let leadership = cluster.replica(learner).leadership();
+    let leader = poll_until("a leader", || leadership.borrow().leader.clone()).await;
+    assert_eq!(leader.client_address, cluster.listed[0].client_address);
+    let write = cluster
+        .replica(learner)
+        .propose_anywhere(create_database("grown"), in_30s());
+    write.await.unwrap().0.unwrap();
 }

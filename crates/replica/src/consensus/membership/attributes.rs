@@ -1,6 +1,7 @@
 //! Decides how a member's name, client address and liveness address follow its configuration. No I/O.
 //!
-//! The peer address never changes this way, because it tells a member from a copy of its data directory.
+//! The peer address never changes this way, because it tells a member from a copy of its data directory. A sole
+//! member is the exception: a copy of it has no peer to disturb.
 
 use quorate_types::Member;
 
@@ -26,6 +27,18 @@ pub(crate) fn desired(stored: &Member, configured: &MemberConfig, etcd_membershi
         desired.liveness_address = format!("{host}:{port}");
     }
     desired
+}
+
+/// The record of a sole member with its configured addresses, if those differ from the stored ones.
+pub(crate) fn moved_sole_member(view: &ClusterView, configured: &MemberConfig) -> Option<Member> {
+    let stored = view.members.get(&view.me).filter(|_| view.members.len() == 1)?;
+    let moved = Member {
+        peer_address: configured.peer_address.clone(),
+        liveness_address: configured.liveness_address.clone(),
+        client_address: configured.client_address.clone(),
+        ..stored.clone()
+    };
+    (moved != *stored).then_some(moved)
 }
 
 /// Validates the record `desired`, and returns whether it differs from the one in the membership `view`.

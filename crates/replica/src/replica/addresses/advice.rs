@@ -1,5 +1,7 @@
 //! Tells the operator of a replica that is not at its address which command will work. No I/O.
 
+use std::net::SocketAddr;
+
 use quorate_types::Member;
 
 use super::locator::Located;
@@ -10,6 +12,14 @@ const NO_LEADER: &str = "It finds no leader, which a member update needs. Start 
     addresses of all members in `--replicas` or `--initial-cluster`";
 const ALL_MOVED: &str = "Every voter has a new address, as copies would, so they must become a new cluster";
 const ADD_AGAIN: &str = "add this learner again, on an empty directory";
+
+/// Whether no other host can dial `address`.
+pub(crate) fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().is_loopback(),
+        Err(_) => address.starts_with("localhost:"),
+    }
+}
 
 /// The command that gives `own` the peer address `configured`. It needs a leader, which `endpoint` can reach.
 pub(crate) fn update_command(own: &Member, configured: &str, endpoint: &str, members: &[Member]) -> String {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use super::advice::update_command;
+use super::advice::{is_loopback, update_command};
 use super::locator::{Located, Locator, Responder};
 use crate::base::leadership::Role;
 use crate::consensus::Consensus;
@@ -125,7 +125,10 @@ impl AddressMonitor {
         let is_linked = |peer: &&Member| self.consensus.peer_table.peer(peer.node).connected_boot.is_some();
         let via = peers.iter().find(is_linked).or(peers.first())?;
         let (address, configured) = (&own.peer_address, &self.locator.own.peer_address);
-        if self.locator.responder(self.consensus.peers.me, address).await == Responder::ThisProcess
+        // A replica that began alone still reaches itself at its old loopback address, although no peer does.
+        let is_only_local = is_loopback(address) && !is_loopback(configured);
+        if (!is_only_local
+            && self.locator.responder(self.consensus.peers.me, address).await == Responder::ThisProcess)
             || join_all(peers.iter().map(|peer| self.calls_back(peer)))
                 .await
                 .contains(&true)
@@ -137,7 +140,7 @@ impl AddressMonitor {
             _ => &via.client_address,
         };
         Some(format!(
-            "this replica would not come back from a restart: it is configured as {configured}, and neither it nor a \
+            "this replica would not come back from a restart: it is configured as {configured}, and no \
              peer reaches it at {address}, its address in the membership; configure it with that address, or run `{}`",
             update_command(&own, configured, endpoint, &peers)
         ))

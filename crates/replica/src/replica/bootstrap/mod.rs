@@ -26,7 +26,6 @@ mod survivors;
 pub(crate) mod torn_write;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -38,6 +37,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
 
+use super::addresses::advice::is_loopback;
 use super::components::Components;
 use crate::base::config::{MemberConfig, ReplicaConfig};
 use crate::base::fault::Fault;
@@ -385,11 +385,7 @@ impl Bootstrap {
 
     /// Whether this is a single replica that no other host can dial, as in development.
     fn is_standalone(&self) -> bool {
-        let is_local = |address: &str| match address.parse::<SocketAddr>() {
-            Ok(address) => address.ip().is_loopback(),
-            Err(_) => address.starts_with("localhost:"),
-        };
-        matches!(&self.listed[..], [only] if is_local(&only.liveness_address))
+        matches!(&self.listed[..], [only] if is_loopback(&only.liveness_address))
     }
 
     /// The responses of the listed peers, and a description of each peer that gave none.

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::base::config::MemberConfig;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::membership::pending::{self, PendingStep};
@@ -81,6 +82,9 @@ pub(crate) struct MemberManagerTask {
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
     pub(crate) etcd_membership: bool,
+    /// This replica's addresses, until it has led and recorded them if it is alone. That happens once, so that it
+    /// does not undo a later `member update`.
+    pub(crate) unrecorded: Option<MemberConfig>,
 }
 
 impl MemberManagerTask {
@@ -90,7 +94,7 @@ impl MemberManagerTask {
         (MemberManager(sender), self.run(requests, stop))
     }
 
-    async fn run(self, mut requests: mpsc::Receiver<Request>, stop: CancellationToken) {
+    async fn run(mut self, mut requests: mpsc::Receiver<Request>, stop: CancellationToken) {
         let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut leadership = self.leadership.clone();
@@ -113,7 +117,11 @@ impl MemberManagerTask {
         }
     }
 
-    async fn serve(&self, request: Option<Request>) {
+    async fn serve(&mut self, request: Option<Request>) {
+        // This comes before any admission, so that no new member learns an old address.
+        if let Err(error) = self.record_addresses_if_alone().await {
+            tracing::debug!(%error, "could not record this replica's addresses");
+        }
         // The caller may have given up. That does not undo the change.
         match request {
             Some(Request::Admit(applicant, done)) => _ = done.send(self.admit(&applicant).await),
@@ -121,6 +129,18 @@ impl MemberManagerTask {
             Some(Request::Publish(member, boot, done)) => _ = done.send(self.publish(member, boot).await),
             None => self.on_tick().await,
         }
+    }
+
+    async fn record_addresses_if_alone(&mut self) -> Result<(), MemberError> {
+        if let Some(configured) = &self.unrecorded
+            && let Some(member) = attributes::moved_sole_member(&self.view()?, configured)
+        {
+            let nodes = BTreeMap::from([(member.node, member.clone())]);
+            self.commit(MembershipEdit::SetNodes(nodes)).await?;
+            tracing::info!(%member, "recorded the new addresses of the only member");
+        }
+        self.unrecorded = None;
+        Ok(())
     }
 
     fn is_serving(&self) -> bool {
