@@ -147,6 +147,23 @@ tests:
                 a (quorate ) rejects writes that add data. Delete data and compact, revoke leases, or raise the memory
                 limit.
 
+  # One replica's certificate is overdue, and is renewed after ten minutes.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_certificates_expiring{job="quorate", instance="a"}'
+        values: 1x10 0x5
+      - series: 'quorate_certificates_expiring{job="quorate", instance="b"}'
+        values: 0x16
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="QuorateCertificateExpiring", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - labels: '{instance="a"}'
+            value: 1
+      - expr: ALERTS{alertname="QuorateCertificateExpiring"}
+        eval_time: 13m
+        exp_samples: []
+
   # Damage lasts for five minutes, and is then repaired from memory.
   - interval: 1m
     input_series:

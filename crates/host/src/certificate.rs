@@ -1,6 +1,15 @@
-//! The identity that TLS has verified for a connection.
+//! What TLS tells the layers that do not depend on it: the identity of a connection, and when certificates expire.
 
 use std::sync::{Arc, OnceLock};
+
+/// The end of a certificate that this process needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateExpiry {
+    /// Seconds since 1970.
+    pub at_s: i64,
+    /// Set once its renewal is overdue.
+    pub warning: Option<String>,
+}
 
 /// The common name of the other side's verified certificate. It is in the extensions of every request on a
 /// client connection.

@@ -29,7 +29,7 @@ mod socket;
 mod tcp;
 mod unsent;
 
-pub use certificate::CertificateName;
+pub use certificate::{CertificateExpiry, CertificateName};
 pub use clock::{Clock, SystemClock};
 pub use connection::{Connection, EndReason, ServedConnection};
 pub use descriptor_reserve::{DescriptorReserve, is_descriptor_shortage};

@@ -213,6 +213,7 @@ impl StartOptions {
             tokens: tokens.clone(),
             is_login_required: self.is_login_required,
         });
+        tls.report_expiries(&replica);
         replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.authenticates_peers()));
         // Hash passwords here, not on the runtime that serves clients, whose threads may have low priority.
         let hashing_runtime = Handle::current();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_etcd::Scheme;
 use quorate_host::{Listener, Network};
-use quorate_replica::MemberConfig;
+use quorate_replica::{MemberConfig, Replica, report_certificates};
 use quorate_store::OpenError;
 use quorate_tls::{
     CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, TlsError,
@@ -150,6 +150,17 @@ impl LoadedTls {
             (None, Some(_)) if self.is_for_peers_only => Scheme::HttpsForPeers,
             (_, Some(_)) => Scheme::Https,
         }
+    }
+
+    pub(crate) fn report_expiries(&self, replica: &Replica) {
+        let (peers, clients) = (self.replica.clone(), self.clients.clone());
+        let expiries = move || {
+            let of_peers = peers.iter().flat_map(ReplicaTls::expiries);
+            of_peers
+                .chain(clients.iter().flat_map(ClientPortTls::expiries))
+                .collect()
+        };
+        report_certificates(replica, Box::new(expiries));
     }
 
     pub(crate) fn spawn_reloaders(self, tasks: &mut JoinSet<()>) {

@@ -58,6 +58,7 @@ pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::bootstrap::repair::may_repair;
+pub use replica::certificates::report_certificates;
 pub use replica::forwarding::{accept_call_connections, dial_for_calls};
 pub use replica::handle::{Replica, StaleRead};
 pub use replica::leader_priority::{decline_leadership, leader_priorities, successor_fitness};

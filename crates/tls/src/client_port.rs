@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_host::Listener;
+use quorate_host::{CertificateExpiry, Listener};
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
 
@@ -84,6 +84,7 @@ pub struct ClientPortTls {
     reloader: Arc<Reloader<Config>>,
     rules: LoadedRules,
     generated: Option<Arc<[PemFile; 2]>>,
+    is_self_signed: bool,
 }
 
 struct Config {
@@ -127,12 +128,14 @@ impl ClientPortTls {
             contents.push(PemFile::read(FileKind::ClientCa, ca)?);
         }
         let rules = LoadedRules::load(rules, FileKind::ClientCrl)?;
+        let is_self_signed = settings.self_signed.is_some();
         let (settings, clients) = (settings.clone(), rules.clone());
         let build = Box::new(move |contents: &[PemFile], now| build(contents, &settings, &clients, now));
         Ok(Self {
             reloader: Arc::new(Reloader::with_contents(contents, build, UnixTime::now())?),
             rules,
             generated,
+            is_self_signed,
         })
     }
 
@@ -157,6 +160,16 @@ impl ClientPortTls {
 
     pub(crate) fn current(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.reloader.current().server)
+    }
+
+    /// When the certificate in use and its issuers expire. A generated one stays in use afterwards, so it is left out.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<CertificateExpiry> {
+        if self.is_self_signed {
+            Vec::new()
+        } else {
+            self.reloader.expiries()
+        }
     }
 
     /// Reads the files again every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL). Never returns.

@@ -23,6 +23,7 @@ mod client_port;
 mod configs;
 mod dial;
 mod error;
+mod expiry;
 mod lenient;
 mod pem;
 mod provider;

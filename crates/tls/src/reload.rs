@@ -9,18 +9,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use quorate_host::CertificateExpiry;
 use rustls::pki_types::UnixTime;
 use tokio::time::sleep;
 
 use crate::certificate::{CertificateInfo, unix_seconds};
 use crate::error::{FileKind, TlsError};
+use crate::expiry::{DAY_S, WARNING_DAYS, expiry, needed_certificates};
 use crate::pem::PemFile;
 
 /// The interval at which the files are checked for changes.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
-/// A certificate that expires within this many days causes one warning per day.
-const EXPIRY_WARNING_DAYS: i64 = 30;
-const DAY_S: i64 = 86_400;
 
 type Build<M> = Box<dyn Fn(&[PemFile], UnixTime) -> Result<M, TlsError> + Send + Sync>;
 
@@ -32,6 +31,8 @@ pub(crate) struct Reloader<M> {
     files: Vec<(FileKind, PathBuf)>,
     build: Build<M>,
     current: ArcSwap<M>,
+    /// Earliest expiry first. It is outside `state`, which stays locked while a file system hangs.
+    needed: ArcSwap<Vec<CertificateInfo>>,
     state: Mutex<ReloadState>,
 }
 
@@ -48,7 +49,7 @@ pub(crate) enum ReloadEvent {
     Loaded(Option<CertificateInfo>),
     /// The new files cannot be used, so the previous configuration stays in use.
     Invalid(String),
-    /// The certificate in use expires in this many days. Negative if it has expired.
+    /// The first of the needed certificates expires in this many days. Negative if it has expired.
     Expires(CertificateInfo, i64),
 }
 
@@ -72,6 +73,7 @@ impl<M: Reloadable> Reloader<M> {
             .map(|content| (content.file, content.path.clone()))
             .collect();
         let current = ArcSwap::from_pointee(build(&in_use, now)?);
+        let needed = ArcSwap::from_pointee(needed_certificates(&in_use));
         let state = Mutex::new(ReloadState {
             in_use,
             last_error: None,
@@ -81,12 +83,18 @@ impl<M: Reloadable> Reloader<M> {
             files,
             build,
             current,
+            needed,
             state,
         })
     }
 
     pub(crate) fn current(&self) -> Arc<M> {
         self.current.load_full()
+    }
+
+    pub(crate) fn expiries(&self) -> Vec<CertificateExpiry> {
+        let now = UnixTime::now();
+        self.needed.load().iter().map(|info| expiry(info, now)).collect()
     }
 
     /// Logs the certificate in use, and then reloads the files periodically until the future is dropped.
@@ -115,6 +123,7 @@ impl<M: Reloadable> Reloader<M> {
             Ok(Some((config, found))) => {
                 events.push(ReloadEvent::Loaded(config.certificate().cloned()));
                 self.current.store(Arc::new(config));
+                self.needed.store(Arc::new(needed_certificates(&found)));
                 *state = ReloadState {
                     in_use: found,
                     last_error: None,
@@ -137,11 +146,11 @@ impl<M: Reloadable> Reloader<M> {
     }
 
     fn expiry_warning(&self, state: &mut ReloadState, now: UnixTime) -> Option<ReloadEvent> {
-        let current = self.current();
-        let info = current.certificate()?;
+        let needed = self.needed.load();
+        let info = needed.first()?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let days = (unix_seconds(info.not_after) - now).div_euclid(DAY_S);
-        let is_due = days <= EXPIRY_WARNING_DAYS && state.days_warned.replace(days) != Some(days);
+        let is_due = days <= WARNING_DAYS && state.days_warned.replace(days) != Some(days);
         is_due.then(|| ReloadEvent::Expires(info.clone(), days))
     }
 }

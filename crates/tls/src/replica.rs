@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_host::{Listener, Network};
+use quorate_host::{CertificateExpiry, Listener, Network};
 use rustls::pki_types::UnixTime;
 use rustls::server::{NoClientAuth, ServerConfig};
 use rustls::version::TLS13;
@@ -15,7 +15,7 @@ use rustls::{CertificateError, ClientConfig};
 
 use crate::accept::TlsListener;
 use crate::auto::{self, AnyServer};
-use crate::certificate::{CertificateInfo, unix_seconds};
+use crate::certificate::CertificateInfo;
 use crate::configs::{
     Identity, client_config, client_port_config, client_verifier, leaf_and_intermediates, load_identity,
     server_config, server_verifier,
@@ -163,6 +163,12 @@ impl ReplicaTls {
         )
     }
 
+    /// When the certificates in use and their issuers expire.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<CertificateExpiry> {
+        self.0.expiries()
+    }
+
     /// Logs the certificate in use, then reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL)
     /// and warns when the certificate is about to expire. Never returns; drop the future to stop it.
     pub async fn reload_forever(self) {
@@ -212,10 +218,7 @@ fn build(
         peer_port: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
         client_port: client_port_config(cert, &identity, find(FileKind::ClientCa), &rules.clients, None)?,
         rules: rules.clone(),
-        // The warnings of an expiry are for the certificate that expires first.
-        info: std::cmp::min_by_key(identity.info, dial_identity.info, |info| {
-            unix_seconds(info.not_after)
-        }),
+        info: identity.info,
     })
 }
 

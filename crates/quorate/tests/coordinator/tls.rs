@@ -346,3 +346,38 @@ async fn unusable_tls_files_fail_the_start_before_anything_is_opened() {
         "{rejected:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_and_the_metrics_announce_an_expiry_until_the_certificate_is_renewed() {
+    let authority = TestCa::new("cluster");
+    let files = authority.replica(None);
+    let old = CertificateOptions {
+        name: "old",
+        from_s: -364 * 86_400,
+        until_s: 86_400,
+        ..CertificateOptions::LOOPBACK
+    };
+    let _ = authority.authority.write(files.cert.parent().unwrap(), &old);
+    let cluster = Cluster::start_with_tls(1, Some(files)).await;
+    let replica = cluster.replica(0);
+    let is_warned = || {
+        let warnings = replica.status().warnings;
+        warnings
+            .iter()
+            .any(|warning| warning.contains("\"old\" expires at"))
+    };
+    assert!(is_warned());
+    assert!(
+        replica
+            .metrics_text()
+            .contains("\nquorate_certificates_expiring 1\n")
+    );
+
+    authority.issue("replica");
+    wait_for("the renewal", async || (!is_warned()).then_some(())).await;
+    assert!(
+        replica
+            .metrics_text()
+            .contains("\nquorate_certificates_expiring 0\n")
+    );
+}

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use quorate_host::CertificateExpiry;
 use quorate_machine::StateImage;
 use quorate_store::Store;
 use quorate_types::Member;
@@ -48,6 +49,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) call_connections: CallConnections,
     pub(crate) expiries: ExpiryReports,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
+    pub(crate) certificates: OnceLock<Box<dyn Fn() -> Vec<CertificateExpiry> + Send + Sync>>,
     pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,
     /// True while the embedding program could not work as the leader. `None` without a program.
     pub(crate) program_declines: watch::Sender<Option<bool>>,

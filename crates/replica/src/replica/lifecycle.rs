@@ -104,6 +104,7 @@ impl Replica {
             call_connections: CallConnections::default(),
             expiries: ExpiryReports::new(EXPIRY_BATCHES_MAX),
             auth_warnings: OnceLock::new(),
+            certificates: OnceLock::new(),
             program_warnings: OnceLock::new(),
             program_declines: watch::Sender::default(),
             kv_watch_counter: OnceLock::new(),

@@ -5,6 +5,7 @@ mod assemble;
 mod auth;
 mod backups;
 pub(crate) mod bootstrap;
+pub(crate) mod certificates;
 mod components;
 mod deprecated;
 pub(crate) mod forwarding;

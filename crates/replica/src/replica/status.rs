@@ -172,6 +172,7 @@ impl Replica {
             .extend(self.has_lost_directory().then(|| DIRECTORY_DISPLACED.to_owned()));
         status.warnings.extend(self.rejected_put_warnings());
         status.warnings.extend(self.memory_warnings());
+        status.warnings.extend(self.certificate_warnings());
         add_warnings(&mut status);
         status.warnings.extend(inner.damage.borrow().warnings());
         status
@@ -361,6 +362,7 @@ impl Replica {
             let help = "Number of etcd watches on this replica, including those of locks and elections";
             gauges.push(Gauge::single("kv_watches", help, count() as f64));
         }
+        gauges.extend(self.certificate_gauges());
         gauges.extend(self.inner().damage.borrow().gauges(self.has_lost_directory()));
         self.inner().metrics.render(&gauges)
     }

@@ -282,6 +282,17 @@ groups:
             {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) rejects writes that add data. Delete data
             and compact, revoke leases, or raise the memory limit.
 
+      - alert: QuorateCertificateExpiring
+        expr: quorate_certificates_expiring > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A TLS certificate of a replica, or its CA, is about to expire or has expired
+          description: >-
+            After the expiry, {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) takes no new connections and
+            cannot restart. `quorate status` names the certificate. Replace its file.
+
       # For the chart's CronJob, with the metrics of kube-state-metrics. A suspended CronJob has no next run, and gets a day.
       - alert: QuorateBackupOld
         expr: |
