@@ -163,25 +163,26 @@ def take_over(work, file, want):
     cluster = members(work, "a", "b", "c")
     listed = ",".join(f"{member.name}={member.peer}" for member in cluster)
 
-    def etcd_files(member):
-        return {path: hashlib.sha256(path.read_bytes()).digest() for path in member.directory.glob("member/*/*")}
+    def etcd_files(directory):
+        return {path.relative_to(directory): hashlib.sha256(path.read_bytes()).digest() for path in directory.glob("*/*")}
 
     before = []
     for member in cluster:
         etcdutl("restore", file, *member.flags, f"--initial-cluster={listed}", "--bump-revision=1000000", "--mark-compacted")
-        before.append(etcd_files(member))
+        before.append(etcd_files(member.directory / "member"))
         member.run_printed_command()
     with started(cluster[0].cluster):
         cluster[0].run("put", "one", "cluster")
         assert all("cluster" in member.run("get", "one") for member in cluster)
         assert contents(cluster[1]) == want and cluster[2].revision() > 1_000_000
-    assert all(before) and before == [etcd_files(member) for member in cluster]
+    assert all(before) and before == [etcd_files(member.directory / "member.before-quorate") for member in cluster]
 
 
 def replace_only_member(work, file, want):
     """A runbook that swaps etcd's subdirectory must not leave the replica on its earlier data."""
     (member,) = members(work, "source")
     etcdutl("restore", file, f"--data-dir={work}/staged")
+    (member.directory / "member").unlink()
     (work / "staged/member").rename(member.directory / "member")
     assert "move everything else out" in member.rejection()
     member.directory.rename(work / "earlier")

@@ -58,16 +58,17 @@ fn reject_if_restored_beside(directory: &Path) -> Result<(), OpenError> {
     if !member.is_dir() || data == EtcdData::Superseded {
         return Ok(());
     }
-    let advice = format!(
-        "etcd's data in {} is not imported, and this replica has data of its own; to import it, move everything \
-         else out of the data directory and start again; otherwise move it away",
+    let finding = format!(
+        "etcd's data in {} is not imported, and this replica has data of its own",
         member.display()
     );
     if data == EtcdData::Changed || quorate_import::came_from_quorate(&member.join("snap/db")) {
-        return Err(rejection(directory, advice));
+        let advice = "to import it, move everything else out of the data directory and start again; otherwise \
+                      move it away";
+        return Err(rejection(directory, format!("{finding}; {advice}")));
     }
     // Quorate 0.1.0 could store its files beside etcd's, and that must still work.
-    tracing::warn!("{advice}");
+    tracing::warn!("{finding}; the replica uses its own, and moves etcd's aside");
     Ok(())
 }
 

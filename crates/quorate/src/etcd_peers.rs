@@ -52,10 +52,8 @@ impl EtcdPeerCheck {
         None
     }
 
-    /// Whether the store is empty, or as a restore has left it.
     fn is_new(&self) -> bool {
-        let log = self.store.log_state();
-        log.last == log.purged && log.vote.is_none_or(|vote| !vote.committed)
+        self.store.log_state().is_new()
     }
 
     fn refusal(&self, peer: &str) -> String {

@@ -157,8 +157,10 @@ impl StartOptions {
         let (store, etcd_check) = match storage {
             Storage::Open(store) => (store, None),
             Storage::Directory(directory) => {
-                let store: Arc<dyn Store> =
-                    Arc::new(RepairableStore::open(&directory, |damage| may_repair(&config, damage)).await?);
+                let opening = RepairableStore::open_as(&directory, config.etcd_membership, |damage| {
+                    may_repair(&config, damage)
+                });
+                let store: Arc<dyn Store> = Arc::new(opening.await?);
                 let others = config.listed.iter().filter(|listed| listed.name != config.name);
                 let check = EtcdPeerCheck {
                     directory,

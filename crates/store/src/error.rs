@@ -47,6 +47,12 @@ impl StoreFault {
         Self { message, cause }
     }
 
+    /// The replica must not write, because etcd could still start in its directory.
+    pub(crate) fn unfenced(message: String, cause: io::Error) -> Self {
+        let cause = Some(cause);
+        Self { message, cause }
+    }
+
     /// A caller, or this crate, broke an invariant that safety depends on.
     pub(crate) fn invariant(what: &str) -> Self {
         Self {

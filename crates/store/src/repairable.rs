@@ -58,7 +58,17 @@ impl Opening {
 impl RepairableStore {
     /// Opens or creates the data directory at `path`. Damage is an error unless `may_repair` accepts it.
     pub async fn open(path: &Path, may_repair: impl FnOnce(&Damage) -> bool) -> Result<Self, OpenError> {
-        let volume = Box::new(DiskVolume::new(path));
+        Self::open_as(path, false, may_repair).await
+    }
+
+    /// Like [`Self::open`]. With `replaces_etcd`, etcd cannot start in the directory after the first write, even
+    /// if none of its files are there.
+    pub async fn open_as(
+        path: &Path,
+        replaces_etcd: bool,
+        may_repair: impl FnOnce(&Damage) -> bool,
+    ) -> Result<Self, OpenError> {
+        let volume = Box::new(DiskVolume::new(path, replaces_etcd));
         let first = Opening::of(&*volume, may_repair).await?;
         Ok(Self { volume, first })
     }

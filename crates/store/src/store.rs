@@ -69,6 +69,15 @@ pub struct LogState {
     pub last: Option<Position>,
 }
 
+impl LogState {
+    /// Whether the log is empty, or as a restore has left it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        self.last == self.purged && self.vote.is_none_or(|vote| !vote.committed)
+    }
+}
+
 /// The durable storage of one replica: its log, vote, snapshots and identity.
 ///
 /// All writes to the log (entries, votes, truncation, purge) become durable in the order of the calls, and

@@ -427,8 +427,10 @@ fn etcds_data_directory_is_never_treated_as_empty() {
 
     // A replica's own data opens even if etcd's files are beside it.
     drop(host.start(&format!("{etcd} --data-dir own")).ready());
+    fs::remove_file(host.path("own/member")).unwrap();
     fs::rename(host.path("data/member"), host.path("own/member")).unwrap();
     host.start(&format!("{etcd} --data-dir own")).ready();
+    assert!(host.path("own/member").is_file());
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! facts.sled/  the metadata database: a copy of the identity, the snapshot manifest, memberships
 //! next/        a complete replacement for all of the above; next.tmp/ while it is being built
 //! before-*/    the contents that a replacement displaced
+//! member       etcd's files until the first write, and then a file that keeps etcd out
 //! ```
 
 use std::fs::{self, File};

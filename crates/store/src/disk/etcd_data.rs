@@ -8,7 +8,7 @@ use std::path::Path;
 use super::directory::replace_file;
 use crate::error::OpenError;
 
-const DATABASE: &str = "member/snap/db";
+pub(super) const DATABASE: &str = "member/snap/db";
 const MARKER: &str = "member/SUPERSEDED";
 /// Every commit by etcd changes one of the first two pages, so a start need not read the whole database.
 const COMPARED_BYTES: u64 = 1 << 20;
@@ -43,11 +43,16 @@ impl EtcdData {
             Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(()),
             opened => opened.map_err(read_error)?,
         };
-        if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
-            return Err(read_error(io::Error::other("etcd is using it; stop etcd first")));
-        }
+        fail_if_in_use(&file).map_err(read_error)?;
         replace_file(&marker, marker_for(&file).map_err(read_error)?.as_bytes())
             .map_err(|error| OpenError::io("writing", &marker, error))
+    }
+}
+
+pub(super) fn fail_if_in_use(database: &File) -> io::Result<()> {
+    match database.try_lock_shared() {
+        Err(TryLockError::WouldBlock) => Err(io::Error::other("etcd is using it; stop etcd first")),
+        _ => Ok(()),
     }
 }
 

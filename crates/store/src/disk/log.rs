@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::chunks::{ChunkFiles, SharedChunks, list_chunks};
 use super::descriptors;
+use super::etcd_fence::EtcdFence;
 use super::lock::DirectoryLock;
 use super::log_index::LogIndex;
 use super::record::Record;
@@ -27,6 +28,7 @@ pub(super) struct DiskLog {
     index: LogIndex,
     chunk_bytes: u64,
     path: PathBuf,
+    pending_fence: Option<EtcdFence>,
 }
 
 impl DiskLog {
@@ -39,12 +41,32 @@ impl DiskLog {
             index,
             chunk_bytes: chunk_bytes as u64,
             path: path.to_owned(),
+            pending_fence: None,
         };
         if log.bytes() == 0 {
             log.begin_chunk().map_err(io_error)?;
         }
         log.sync().map_err(io_error)?;
         Ok(log)
+    }
+
+    /// Places the fence before the first write, or now if the log is past that.
+    pub(super) fn fence_with(&mut self, fence: EtcdFence) {
+        if self.index.state().is_new() {
+            self.pending_fence = Some(fence);
+        } else if let Err(error) = fence.place() {
+            // Stopping would undo no write, and would cost the cluster a member.
+            tracing::warn!(%error, "{}", fence.failure());
+        }
+    }
+
+    fn place_pending_fence(&mut self) -> Result<(), StoreFault> {
+        let Some(fence) = self.pending_fence.take() else {
+            return Ok(());
+        };
+        (self.files.wait_for_directory)().map_err(|error| self.write_fault(error))?;
+        let placed = fence.place();
+        placed.map_err(|error| StoreFault::unfenced(fence.failure(), error))
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -104,6 +126,10 @@ impl DiskLog {
     }
 
     fn apply(&mut self, write: &LogWrite) -> Result<(), StoreFault> {
+        // A replica also votes in elections that fail.
+        if !matches!(write, LogWrite::Vote(_)) {
+            self.place_pending_fence()?;
+        }
         match write {
             LogWrite::Append(entries) => entries
                 .iter()

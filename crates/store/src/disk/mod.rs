@@ -5,6 +5,7 @@ mod chunks;
 mod descriptors;
 mod directory;
 mod etcd_data;
+mod etcd_fence;
 mod files;
 mod inspect;
 mod lock;

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use super::directory::{DirectoryPaths, make_directory, replace_file, sync_directory};
 use super::etcd_data::EtcdData;
+use super::etcd_fence::is_etcd_entry;
 use super::lock::DirectoryLock;
 use super::options::DiskOptions;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
@@ -13,9 +14,9 @@ use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
-/// Entries that an empty directory may have: leftovers of an earlier attempt, `lost+found`, generated
-/// certificates, and etcd's data, which a replica leaves in place when it takes over etcd's directory.
-const IGNORED_ENTRIES: [&str; 5] = ["LOCK", NEXT_TMP_DIR, "lost+found", "fixtures", "member"];
+/// Entries that an empty directory may have, besides etcd's: leftovers of an earlier attempt, `lost+found` and
+/// generated certificates.
+const IGNORED_ENTRIES: [&str; 4] = ["LOCK", NEXT_TMP_DIR, "lost+found", "fixtures"];
 
 /// A data directory that is being built. If it is dropped before [`finish`](Self::finish), it is removed.
 #[derive(Debug)]
@@ -112,7 +113,8 @@ fn check_empty(root: &Path) -> Result<(), OpenError> {
     };
     for entry in entries {
         let name = entry.map_err(io_error)?.file_name();
-        if !IGNORED_ENTRIES.iter().any(|ignored| name == *ignored) {
+        if !IGNORED_ENTRIES.iter().any(|ignored| name == *ignored) && !is_etcd_entry(&name.to_string_lossy())
+        {
             return Err(OpenError::NotEmpty {
                 path: root.to_owned(),
                 found: format!("{name:?}"),
@@ -244,6 +246,7 @@ mod tests {
             ("LOCK", true),
             ("lost+found", true),
             ("member", true),
+            ("member.before-quorate", true),
             ("IDENTITY", false),
             (".hidden", false),
             ("log", false),

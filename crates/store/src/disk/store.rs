@@ -13,6 +13,7 @@ use quorate_host::BoxFuture;
 use quorate_types::Position;
 use tokio::sync::{oneshot, watch};
 
+use super::etcd_fence::EtcdFence;
 use super::files::{self, FilesThread, SharedMetadata};
 use super::open::{self, OpenedDirectory, open_directory};
 use super::options::DiskOptions;
@@ -43,6 +44,15 @@ pub struct DiskStore {
 impl DiskStore {
     /// Opens the data directory at `path`, or creates it. Changes nothing if it fails.
     pub async fn open(path: &Path, options: DiskOptions) -> Result<Self, OpenError> {
+        Self::open_as(path, options, false).await
+    }
+
+    /// With `replaces_etcd`, the directory is fenced against etcd even if it has none of etcd's files.
+    pub(super) async fn open_as(
+        path: &Path,
+        options: DiskOptions,
+        replaces_etcd: bool,
+    ) -> Result<Self, OpenError> {
         let (sender, receiver) = oneshot::channel();
         let path = path.to_owned();
         let thread_path = path.clone();
@@ -50,7 +60,12 @@ impl DiskStore {
             .name(LOG_THREAD.to_owned())
             .spawn(move || match open_directory(&thread_path, options) {
                 Err(error) => drop(sender.send(Err(error))),
-                Ok(directory) => run_log_thread(directory, |opened| sender.send(opened).is_ok()),
+                Ok(mut directory) => {
+                    if let Some(fence) = EtcdFence::for_directory(&thread_path, replaces_etcd) {
+                        directory.log.fence_with(fence);
+                    }
+                    run_log_thread(directory, |opened| sender.send(opened).is_ok());
+                }
             })
             .map_err(|error| OpenError::io("starting a thread for", &path, error))?;
         match receiver.await {

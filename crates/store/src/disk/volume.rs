@@ -27,6 +27,7 @@ use crate::volume::{Opened, REJOINED_LOG, Volume, latest_membership};
 
 pub(crate) struct DiskVolume {
     directory: DirectoryPaths,
+    replaces_etcd: bool,
     damaged: Mutex<Option<LockedDamage>>,
 }
 
@@ -37,9 +38,10 @@ struct LockedDamage {
 }
 
 impl DiskVolume {
-    pub(crate) fn new(root: &Path) -> Self {
+    pub(crate) fn new(root: &Path, replaces_etcd: bool) -> Self {
         Self {
             directory: DirectoryPaths::new(root),
+            replaces_etcd,
             damaged: Mutex::default(),
         }
     }
@@ -61,7 +63,9 @@ impl DiskVolume {
 impl Volume for DiskVolume {
     fn open(&self) -> BoxFuture<'_, Result<Opened, OpenError>> {
         Box::pin(async {
-            let error = match DiskStore::open(&self.directory.root, DiskOptions::default()).await {
+            let opening =
+                DiskStore::open_as(&self.directory.root, DiskOptions::default(), self.replaces_etcd);
+            let error = match opening.await {
                 Err(error) if error.is_damage() => error,
                 opened => return Ok(Opened::Intact(Arc::new(opened?))),
             };

@@ -4,6 +4,7 @@
 mod behaviour;
 mod damage;
 mod earlier_releases;
+mod etcd_fence;
 mod lost_lock;
 mod model;
 mod permissions;

@@ -117,6 +117,9 @@ fn the_printed_command_takes_over_etcds_directory_once_and_keeps_its_files() {
         .unwrap();
     host.quorate(command);
     drop(host.start(&flags).ready());
-    assert!(host.quorate(command).err.contains("is not empty"));
-    assert!(fs::read(host.path("data/member/snap/db")).unwrap() == database);
+    host.quorate(command).assert_failed(1, &[]);
+    let from_kept = command.replace("member/", "member.before-quorate/");
+    assert!(host.quorate(&from_kept).err.contains("is not empty"));
+    assert!(host.path("data/member").is_file(), "etcd cannot start");
+    assert!(fs::read(host.path("data/member.before-quorate/snap/db")).unwrap() == database);
 }

@@ -1,6 +1,6 @@
 //! Recognizes a member that was removed and then added again.
 //!
-//! etcd's runbooks reset such a member by deleting `member/`, which leaves this replica's files in place. They are
+//! etcd's runbooks reset such a member by deleting `member`, which leaves this replica's files in place. They are
 //! set aside only if the leader confirms both steps.
 
 use std::sync::Arc;
