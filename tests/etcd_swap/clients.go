@@ -1,5 +1,6 @@
 // Clients that write, watch and hold leases through a swap. For each line on standard input, the program checks that
-// they have lost nothing, and prints the longest pause since the last check.
+// they have lost nothing, and prints the longest pause since the last check. The line "hold" instead stops the writes
+// until the next line.
 package main
 
 import (
@@ -27,6 +28,9 @@ const (
 )
 
 var background = context.Background()
+
+// Each write holds it for reading.
+var writing sync.RWMutex
 
 type worker struct {
 	client *clientv3.Client
@@ -90,9 +94,11 @@ func (w *worker) write() {
 	lastSuccess := time.Now()
 	for number := 0; ; number++ {
 		key := fmt.Sprint(w.prefix, number)
+		writing.RLock()
 		call, cancel := context.WithTimeout(background, 5*time.Second)
 		response, err := w.client.Put(call, key, "")
 		cancel()
+		writing.RUnlock()
 		if err == nil {
 			w.Lock()
 			w.acknowledged[key] = response.Header.Revision
@@ -160,6 +166,8 @@ func fill(client *clientv3.Client, keys int) {
 func main() {
 	endpoints := flag.String("endpoints", "", "URLs, separated by commas")
 	authority := flag.String("cacert", "", "the CA's file")
+	certificate := flag.String("cert", "", "the client's certificate")
+	key := flag.String("key", "", "the certificate's key")
 	login := flag.String("user", "", "NAME:PASSWORD")
 	keys := flag.Int("fill", 0, "keys to write first")
 	flag.Parse()
@@ -169,12 +177,21 @@ func main() {
 		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
 		config.TLS.RootCAs.AppendCertsFromPEM(must(os.ReadFile(*authority)))
 	}
+	if *certificate != "" {
+		config.TLS.Certificates = []tls.Certificate{must(tls.LoadX509KeyPair(*certificate, *key))}
+	}
 	fill(must(clientv3.New(config)), *keys)
 	var workers []*worker
 	for number := range clientCount {
 		workers = append(workers, start(config, fmt.Sprintf("writes/%d/", number)))
 	}
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		if input.Text() == "hold" {
+			writing.Lock()
+			fmt.Println("no write is in flight")
+			input.Scan()
+			writing.Unlock()
+		}
 		began, total, longest := time.Now(), 0, time.Duration(0)
 		for _, w := range workers {
 			writes, pause := w.check()
