@@ -19,7 +19,8 @@ type Config struct {
 	Seeds []string
 	// TLS is nil for plain TCP.
 	TLS *tls.Config
-	// User logs in with Password, or with the content of PasswordFile, which is read for each login.
+	// User logs in with Password, or with the content of PasswordFile, which is read again when the cluster rejects the
+	// password. If the connection has logged in before, its calls and workers then wait for the right one.
 	User, Password, PasswordFile string
 	// RequestIDs gives each unary call to your own services a request id, so that it is resent even if its outcome is
 	// unknown. Set it only if each method stores its response under that id or is safe to repeat.

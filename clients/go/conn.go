@@ -43,7 +43,8 @@ func NewConn(config Config) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := config.password(); err != nil {
+	password, err := config.password()
+	if err != nil {
 		return nil, err
 	}
 	transport := insecure.NewCredentials()
@@ -58,7 +59,7 @@ func NewConn(config Config) (*Conn, error) {
 	c := &Conn{
 		config:    config,
 		topology:  newTopology(seeds, transport, options),
-		login:     login{config: config, busy: make(chan struct{}, 1)},
+		login:     login{config: config, password: password, busy: make(chan struct{}, 1)},
 		writes:    newWrites(),
 		resendFor: time.Minute,
 	}

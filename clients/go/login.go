@@ -3,6 +3,7 @@ package quorate
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -22,8 +23,14 @@ const renewalsPerTTL = 3
 type login struct {
 	config Config
 	latest atomic.Value
-	// Full during a login, so that concurrent calls share one.
-	busy chan struct{}
+	// Full during a login, so that concurrent calls share one. It guards the fields below.
+	busy        chan struct{}
+	password    string
+	hasLoggedIn bool
+	// A rejected password is not sent again before this time, because each try costs the replica a hash.
+	pausedUntil time.Time
+	// The last pause, or 0 after a login.
+	pause time.Duration
 }
 
 func (l *login) token() string {
@@ -42,22 +49,52 @@ func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) 
 	if l.token() != stale {
 		return nil
 	}
-	password, err := l.config.password()
-	if err != nil {
-		return err
+	for l.hasPasswordToTry() {
+		request, response := &wire.AuthenticateRequest{Name: l.config.User, Password: l.password}, &wire.AuthenticateResponse{}
+		err := conn.Invoke(ctx, "/etcdserverpb.Auth/Authenticate", request, response)
+		switch result := status.Convert(err); {
+		// "auth: " is for a user without a password.
+		case result.Code() == codes.InvalidArgument || strings.HasPrefix(result.Message(), "auth: "):
+			l.onRejected()
+		// FailedPrecondition: authentication is off.
+		case err == nil || result.Code() == codes.FailedPrecondition:
+			l.latest.Store(response.Token)
+			l.hasLoggedIn, l.pause = l.hasLoggedIn || err == nil, 0
+			return nil
+		default:
+			return err
+		}
 	}
-	request, response := &wire.AuthenticateRequest{Name: l.config.User, Password: password}, &wire.AuthenticateResponse{}
-	err = conn.Invoke(ctx, "/etcdserverpb.Auth/Authenticate", request, response)
-	switch result := status.Convert(err); {
-	// "auth: " is for a user without a password.
-	case result.Code() == codes.InvalidArgument || strings.HasPrefix(result.Message(), "auth: "):
-		return status.Errorf(codes.Unauthenticated, "cannot log in as %q: wrong user name or password", l.config.User)
-	// FailedPrecondition: authentication is off.
-	case err == nil || result.Code() == codes.FailedPrecondition:
-		l.latest.Store(response.Token)
-		return nil
+	code := codes.Unauthenticated
+	// Without a file, only a restart can give the program another password.
+	if l.hasLoggedIn && l.config.PasswordFile != "" {
+		code = codes.Unavailable
 	}
-	return err
+	return status.Errorf(code, "cannot log in as %q: wrong user name or password", l.config.User)
+}
+
+// hasPasswordToTry reads the file only after a rejection, so that an operator can update it before the cluster.
+func (l *login) hasPasswordToTry() bool {
+	if l.pausedUntil.IsZero() {
+		return true
+	}
+	// A file that is being replaced can be missing or empty.
+	if password, err := l.config.password(); err == nil && password != "" && password != l.password {
+		l.password = password
+	} else if time.Now().Before(l.pausedUntil) {
+		return false
+	}
+	l.pausedUntil = time.Time{}
+	return true
+}
+
+// onRejected does not let the pause grow at startup, where a program may be waiting for its user to be added.
+func (l *login) onRejected() {
+	if l.hasLoggedIn {
+		slog.Warn("Quorate rejects the password", "user", l.config.User)
+		l.pause = min(max(2*l.pause, loginPauseMin), loginPauseMax)
+	}
+	l.pausedUntil = time.Now().Add(jitter(max(l.pause, loginPauseMin)))
 }
 
 // keepFresh exchanges the token before it expires. A use extends it only at one replica, so a failover would need a login.
@@ -72,12 +109,21 @@ func (l *login) keepFresh(t *topology) {
 
 // exchange returns the pause before the next one, or 0 if it has failed.
 func (l *login) exchange(t *topology, old string) time.Duration {
-	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.ctx, "token", old), tokenRetry)
+	ctx, cancel := context.WithTimeout(t.ctx, tokenRetry)
 	defer cancel()
+	route := t.wait(ctx)
+	if route == nil {
+		return 0
+	}
+	// A login at a former leader would block those of the calls.
+	defer context.AfterFunc(route.ctx, cancel)()
 	var trailer metadata.MD
-	if route := t.wait(ctx); route != nil {
-		// The response has only trailers, which gRPC reports as an error.
-		_ = route.conn.Invoke(ctx, "/quorate.proxy.v1.Proxy/RenewToken", &wire.Empty{}, &wire.Empty{}, grpc.Trailer(&trailer))
+	withToken := metadata.AppendToOutgoingContext(ctx, "token", old)
+	// The response has only trailers, which gRPC reports as an error.
+	err := route.conn.Invoke(withToken, "/quorate.proxy.v1.Proxy/RenewToken", &wire.Empty{}, &wire.Empty{}, grpc.Trailer(&trailer))
+	if status.Code(err) == codes.Unauthenticated {
+		// The password has changed. If this login fails, the next exchange repeats it.
+		_ = l.renew(ctx, route.conn, old)
 	}
 	ttl, err := strconv.Atoi(value(trailer, "quorate-token-ttl-ms"))
 	if err != nil {

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import os
+import re
 import signal
 import ssl
 import subprocess
@@ -31,6 +32,7 @@ def cluster(built, tmp_path_factory):
         etcdctl += [f"--endpoints=https://{cluster.addresses[cluster.leader()]}", f"--command-timeout={WAIT_SECONDS}s"]
         for command in ("user add root:secret", "user grant-role root root", "user add worker:word", "auth enable"):
             subprocess.run([*etcdctl, *command.split()], check=True, env=ENVIRONMENT)
+        cluster.etcdctl = [*etcdctl, "--user=root:secret"]
         yield cluster
 
 
@@ -64,10 +66,25 @@ def test_a_worker_logs_in_at_the_next_leader_only_if_it_could_not_renew_its_toke
     assert any(logins(cluster, name) > earlier for name, earlier in survivors.items()) == is_paused
 
 
+def test_a_worker_notices_a_new_password_before_the_next_failover(pool, cluster, tmp_path):
+    def set_password(command, password):
+        (tmp_path / "password").write_text(password)
+        command = [*cluster.etcdctl, "user", command, pool.name, "--interactive=false"]
+        subprocess.run(command, input=password, text=True, check=True, env=ENVIRONMENT)
+
+    set_password("add", "old")
+    pool.put("a")
+    pool.start("one", ttl=600, QUORATE_USER=pool.name, QUORATE_PASSWORD_FILE=tmp_path / "password", **cluster.tls)
+    before = pool.settle(one=1)
+    set_password("passwd", "new")
+    wait_for(lambda: any(re.search(f"failed login.*{pool.name}", cluster.log(name)) for name in cluster.members))
+    assert pool.settle(one=1) == before
+
+
 @pytest.mark.parametrize(
     ("login", "message"), [({"QUORATE_USER": "worker:wrong"}, "wrong user name or password"), ({}, "needs a login")]
 )
-def test_a_rejected_login_is_final(pool, cluster, login, message):
+def test_a_rejected_login_is_final_at_startup(pool, cluster, login, message):
     worker = pool.start("one", stderr=subprocess.PIPE, **login, **cluster.tls)
     assert message in worker.communicate(timeout=WAIT_SECONDS)[1]
     assert worker.returncode == 1

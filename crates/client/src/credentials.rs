@@ -47,8 +47,11 @@ impl Credentials {
 
     /// Parses `name:password`, or `name` together with a file that holds the password. The password may
     /// contain colons. The file's byte order mark and trailing line endings are ignored. A client rereads the
-    /// file when the cluster rejects the password. Fails with [`Error::Invalid`] if the name or password is
-    /// missing, the password is given twice, or the file is unreadable. No error contains the password.
+    /// file when the cluster rejects the password. If it has logged in before, its calls and sessions then wait
+    /// for the right one.
+    ///
+    /// Fails with [`Error::Invalid`] if the name or password is missing, the password is given twice, or the
+    /// file is unreadable. No error contains the password.
     pub fn parse(user: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let (name, password) = match (user.split_once(':'), password_file) {
             (Some((name, password)), None) => (name, password.to_owned()),
@@ -67,16 +70,19 @@ impl Credentials {
             return Err(Error::invalid("user", "the name is empty"));
         }
         Ok(Self {
-            password_file: password_file.map(Path::to_owned),
+            // Opening a pipe for the second time would block.
+            password_file: password_file.filter(|file| file.is_file()).map(Path::to_owned),
             ..Self::new(name, password)
         })
     }
 
+    pub(crate) fn can_reload(&self) -> bool {
+        self.password_file.is_some()
+    }
+
     /// Reads the password file again, and returns whether it holds a different password.
     pub(crate) fn reload(&mut self) -> bool {
-        // Opening a pipe for the second time would block.
-        let file = self.password_file.as_deref().filter(|file| file.is_file());
-        match file.map(read_password) {
+        match self.password_file.as_deref().map(read_password) {
             Some(Ok(password)) if password != self.password => {
                 self.password = password;
                 true

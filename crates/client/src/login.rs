@@ -10,33 +10,46 @@ use futures_util::future::BoxFuture;
 use quorate_api::etcdserverpb::AuthenticateRequest;
 use quorate_api::v1::error_detail::Kind;
 use quorate_api::{status_with_detail, v1};
+use quorate_host::entropy;
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderValue;
 use tonic::{Code, Status};
 
 use crate::credentials::Credentials;
+use crate::timers::{LOGIN_PAUSE_MAX, LOGIN_PAUSE_MIN, jittered};
 
-/// A rejected password is not sent again for this long, because each try costs the replica a password hash.
-const REJECTION_CACHE_TTL: Duration = Duration::from_secs(1);
+/// The delay before a call that waits for a new password is resent, and so rereads the file.
+const REREAD_AFTER_MS: u32 = 250;
 
 #[derive(Debug)]
 pub(crate) struct Login {
-    credentials: Mutex<Credentials>,
     token: Mutex<Option<HeaderValue>>,
-    /// The latest rejection. Locked during a login, so that concurrent calls share one login.
-    rejection: tokio::sync::Mutex<Option<(Instant, Status)>>,
+    /// Locked during a login, so that concurrent calls share one login.
+    state: tokio::sync::Mutex<State>,
 }
 
-// Keeps `Client` usable in `catch_unwind`. Tokio's mutex guards one value that is replaced as a whole, so a
-// panic cannot leave it half changed.
+#[derive(Debug)]
+struct State {
+    credentials: Credentials,
+    /// A rejected password is not sent again before this time, because each try costs the replica a hash.
+    paused_until: Option<Instant>,
+    /// The last pause, or zero after a login.
+    pause: Duration,
+}
+
+// Keeps `Client` usable in `catch_unwind`. Tokio's mutex guards values that are valid in any combination, so a
+// panic cannot leave them half changed.
 impl std::panic::RefUnwindSafe for Login {}
 
 impl Login {
     pub(crate) fn new(credentials: Credentials) -> Self {
         Self {
-            credentials: Mutex::new(credentials),
             token: Mutex::new(None),
-            rejection: tokio::sync::Mutex::new(None),
+            state: tokio::sync::Mutex::new(State {
+                credentials,
+                paused_until: None,
+                pause: Duration::ZERO,
+            }),
         }
     }
 
@@ -52,71 +65,84 @@ impl Login {
         }
     }
 
-    fn request(&self) -> AuthenticateRequest {
-        let credentials = self.credentials();
-        AuthenticateRequest {
-            name: credentials.name.clone(),
-            password: credentials.password.clone(),
-        }
-    }
-
     /// Logs in to replace the rejected token `sent`, unless another call already has. Returns the status that
-    /// the caller's retry loop should see: a retryable status, or a final one if the password is wrong.
+    /// the caller's retry loop should see: a retryable status, or a final one if no retry can help.
     pub(crate) async fn renew(
         &self,
         sent: Option<HeaderValue>,
-        authenticate: impl FnOnce(AuthenticateRequest) -> BoxFuture<'static, Result<String, Status>>,
+        authenticate: impl Fn(AuthenticateRequest) -> BoxFuture<'static, Result<String, Status>>,
     ) -> Status {
-        let mut rejection = self.rejection.lock().await;
+        let mut state = self.state.lock().await;
         if self.token() != sent {
             return retry_status();
         }
-        if let Some((at, status)) = &*rejection
-            && at.elapsed() < REJECTION_CACHE_TTL
-        {
-            return status.clone();
-        }
-        let response = authenticate(self.request()).await;
-        match response.map(|token| HeaderValue::from_str(&token)) {
-            Ok(Ok(mut token)) => {
-                token.set_sensitive(true);
-                *self.stored_token() = Some(token);
-                retry_status()
-            }
-            Ok(Err(_)) => redirect_status("the token is malformed"),
-            // A wrong password is `InvalidArgument`. For a user without a password, the message starts with
-            // "auth: ".
-            Err(status)
-                if status.code() == Code::InvalidArgument || status.message().starts_with("auth: ") =>
-            {
-                // Reload the password file only after a rejection, so that an operator can update the file
-                // before changing the password in the cluster.
-                if self.credentials().reload() {
+        let has_logged_in = sent.is_some();
+        while state.has_password_to_try() {
+            let request = AuthenticateRequest {
+                name: state.credentials.name.clone(),
+                password: state.credentials.password.clone(),
+            };
+            let response = authenticate(request).await;
+            match response.map(|token| HeaderValue::from_str(&token)) {
+                Ok(Ok(mut token)) => {
+                    token.set_sensitive(true);
+                    *self.stored_token() = Some(token);
+                    state.pause = Duration::ZERO;
                     return retry_status();
                 }
-                let message = format!(
-                    "cannot log in as {:?}: wrong user name or password",
-                    self.credentials().name
-                );
-                let status = status_with_detail(
-                    Code::Unauthenticated,
-                    message,
-                    Kind::Refused(v1::Refused::default()),
-                );
-                *rejection = Some((Instant::now(), status.clone()));
-                status
+                Ok(Err(_)) => return redirect_status("the token is malformed"),
+                Err(status) if is_wrong_password(&status) => state.on_rejected(has_logged_in),
+                Err(status) => return redirect_status(status.message()),
             }
-            Err(status) => redirect_status(status.message()),
         }
-    }
-
-    fn credentials(&self) -> MutexGuard<'_, Credentials> {
-        self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
+        state.rejection_status(has_logged_in)
     }
 
     fn stored_token(&self) -> MutexGuard<'_, Option<HeaderValue>> {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+impl State {
+    /// Reads the file only after a rejection, so that an operator can update it before the cluster.
+    fn has_password_to_try(&mut self) -> bool {
+        self.paused_until
+            .take_if(|end| self.credentials.reload() || Instant::now() >= *end);
+        self.paused_until.is_none()
+    }
+
+    /// The pause does not grow at startup, where a program may be waiting for its user to be added.
+    fn on_rejected(&mut self, has_logged_in: bool) {
+        self.pause = if has_logged_in {
+            tracing::warn!(user = self.credentials.name, "the cluster rejects the password");
+            (self.pause * 2).clamp(LOGIN_PAUSE_MIN, LOGIN_PAUSE_MAX)
+        } else {
+            LOGIN_PAUSE_MIN
+        };
+        self.paused_until = Some(Instant::now() + jittered(self.pause, entropy::random_fraction()));
+    }
+
+    /// Final without a file, because only a restart can then give the program another password.
+    fn rejection_status(&self, has_logged_in: bool) -> Status {
+        let name = &self.credentials.name;
+        let message = format!("cannot log in as {name:?}: wrong user name or password");
+        if has_logged_in && self.credentials.can_reload() {
+            let kind = Kind::Overloaded(v1::Overloaded {
+                retry_after_ms: REREAD_AFTER_MS,
+            });
+            return status_with_detail(Code::Unavailable, message, kind);
+        }
+        status_with_detail(
+            Code::Unauthenticated,
+            message,
+            Kind::Refused(v1::Refused::default()),
+        )
+    }
+}
+
+/// For a user without a password, the message starts with "auth: ".
+fn is_wrong_password(status: &Status) -> bool {
+    status.code() == Code::InvalidArgument || status.message().starts_with("auth: ")
 }
 
 /// A status that makes the retry loop send the request to the same replica again.
@@ -130,3 +156,7 @@ fn redirect_status(why: &str) -> Status {
     let kind = Kind::NotLeader(v1::NotLeader::default());
     status_with_detail(Code::Unavailable, format!("cannot log in: {why}"), kind)
 }
+
+#[cfg(test)]
+#[path = "login_tests.rs"]
+mod tests;

@@ -29,6 +29,8 @@ pub(crate) const REOPEN_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) const TOKEN_FIRST: Duration = Duration::from_secs(1);
 pub(crate) const TOKEN_RETRY: Duration = Duration::from_secs(10);
+pub(crate) const LOGIN_PAUSE_MIN: Duration = Duration::from_secs(1);
+pub(crate) const LOGIN_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) fn keepalive(ttl: Duration) -> Duration {
     ttl / 6
@@ -96,6 +98,8 @@ mod tests {
             ("reopen_max", REOPEN_MAX),
             ("token_first", TOKEN_FIRST),
             ("token_retry", TOKEN_RETRY),
+            ("login_pause_min", LOGIN_PAUSE_MIN),
+            ("login_pause_max", LOGIN_PAUSE_MAX),
             ("keepalive", keepalive(TTL)),
             ("stream_silence", stream_silence(TTL)),
             ("resume_max", resume_max(TTL)),

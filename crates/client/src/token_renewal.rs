@@ -1,6 +1,7 @@
 //! Exchanges the token for a new one before it expires.
 //!
 //! A use extends a token only at one replica. So an old token would need a login, and a password hash, in a failover.
+//! For the same reason, a token that a change of password has made invalid is replaced by a login here.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderValue, Request};
 
 use crate::call::{Router, Target};
+use crate::login::Login;
 use crate::timers::{TOKEN_FIRST, TOKEN_RETRY, jittered};
 use crate::topology::{Topology, wait_until_closed};
 
@@ -26,7 +28,7 @@ pub(crate) async fn keep_token_fresh(topology: &Topology) {
             sleep(jittered(pause, entropy::random_fraction())).await;
             let Some(old) = login.token() else { continue };
             pause = pause.min(TOKEN_RETRY);
-            if let Ok(Some((new, ttl))) = timeout(TOKEN_RETRY, exchange(topology)).await {
+            if let Ok(Some((new, ttl))) = timeout(TOKEN_RETRY, exchange(topology, login, &old)).await {
                 login.replace_token(&old, new);
                 pause = ttl / RENEWALS_PER_TTL;
             }
@@ -41,17 +43,26 @@ pub(crate) async fn keep_token_fresh(topology: &Topology) {
 }
 
 /// The call has no messages: the new token and its TTL are headers.
-async fn exchange(topology: &Topology) -> Option<(HeaderValue, Duration)> {
-    let mut transport = Router::new(topology, Target::Leader)
-        .next_route()
-        .await?
-        .transport;
+async fn exchange(topology: &Topology, login: &Login, old: &HeaderValue) -> Option<(HeaderValue, Duration)> {
+    let mut router = Router::new(topology, Target::Leader).safe_to_resend();
+    let route = router.next_route().await?;
+    let mut transport = route.transport.clone();
     let request = Request::post("/quorate.proxy.v1.Proxy/RenewToken")
         .header("content-type", "application/grpc")
         .header("te", "trailers");
     let request = request.body(Body::empty()).ok()?;
     poll_fn(|context| transport.poll_ready(context)).await.ok()?;
     let response = transport.call(request).await.ok()?;
+    if response
+        .headers()
+        .get("grpc-status")
+        .is_some_and(|code| code == "16")
+    {
+        // A new leader ends this login, which would block those of the calls.
+        let logging_in = Box::pin(transport.log_in(login, Some(old.clone())));
+        router.run_attempt(&route, logging_in).await;
+        return None;
+    }
     let ttl_ms = response.headers().get("quorate-token-ttl-ms")?.to_str().ok()?;
     let token = HeaderValue::from_bytes(response.headers().get("quorate-token")?.as_bytes()).ok()?;
     Some((token, Duration::from_millis(ttl_ms.parse().ok()?)))

@@ -66,6 +66,14 @@ impl Transport {
             .await;
     }
 
+    /// Runs [`Login::renew`] over this connection.
+    pub(crate) async fn log_in(self, login: &Login, rejected: Option<http::HeaderValue>) -> Status {
+        let anonymous = Self { login: None, ..self };
+        login
+            .renew(rejected, move |request| authenticate(anonymous.clone(), request))
+            .await
+    }
+
     fn send(
         &mut self,
         mut request: http::Request<Body>,
@@ -100,17 +108,11 @@ impl Service<http::Request<Body>> for Transport {
             request.headers_mut().insert("token", token.clone());
         }
         let response = self.send(request);
-        let anonymous = Self {
-            login: None,
-            ..self.clone()
-        };
+        let transport = self.clone();
         Box::pin(async move {
             let mut response = response.await?;
             if needs_login(response.headers()) {
-                let status = login
-                    .renew(token, |request| authenticate(anonymous, request))
-                    .await;
-                response = status.into_http();
+                response = transport.log_in(&login, token).await.into_http();
             }
             Ok::<_, tonic::transport::Error>(check_response(response))
         })

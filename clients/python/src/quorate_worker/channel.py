@@ -36,8 +36,8 @@ class LeaderChannel(grpc.aio.Channel):
         request_ids: bool = False,
         options: Options = (),
     ) -> None:
-        self._topology = Topology(parse_seeds(seeds), tls, options)
         self._token = Token(login) if login else None
+        self._topology = Topology(parse_seeds(seeds), tls, options)
         self._renewing = asyncio.create_task(self._token.keep_fresh(self._topology)) if self._token else None
         self._slots = Slots() if request_ids else None
         self._writes = Writes(self._topology, self._token)

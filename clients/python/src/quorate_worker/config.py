@@ -29,7 +29,10 @@ class Tls:
 
 @dataclass(frozen=True)
 class Login:
-    """A user with a password, or with a file that is read for each login."""
+    """A user with a password, or with a file that is read again when the cluster rejects the password.
+
+    If a channel with a file has logged in before, its calls and workers then wait for the right password.
+    """
 
     user: str
     password: str = field(default="", repr=False)

@@ -1,6 +1,9 @@
 """The login token that all calls of a channel share."""
 
 import asyncio
+import contextlib
+import logging
+import time
 
 import grpc
 from grpc import StatusCode
@@ -12,6 +15,7 @@ from .errors import rpc_error
 from .topology import Topology
 from .waiting import jitter
 
+log = logging.getLogger(__name__)
 RENEWALS_PER_TTL = 3
 
 
@@ -20,6 +24,11 @@ class Token:
         self.value = ""
         self._login = login
         self._renewing = asyncio.Lock()
+        self._password, self._has_logged_in = login.current_password(), False
+        # A rejected password is not sent again before this time, because each try costs the replica a hash.
+        self._paused_until: float | None = None
+        # The last pause, or 0 after a login.
+        self._pause = 0.0
 
     async def renew(self, channel: grpc.aio.Channel, stale: str) -> None:
         """Replaces the stale token, unless another call already has. Only the code UNAUTHENTICATED is final."""
@@ -29,20 +38,43 @@ class Token:
         async with self._renewing:
             if self.value != stale:
                 return
-            try:
-                request = AuthenticateRequest(name=self._login.user, password=self._login.current_password())
-                self.value = (await authenticate(request)).token
-            except OSError as error:
-                raise rpc_error(StatusCode.UNAVAILABLE, "not-executed", str(error)) from error
-            except grpc.aio.AioRpcError as error:
-                # "auth: " is for a user without a password.
-                if error.code() == StatusCode.INVALID_ARGUMENT or (error.details() or "").startswith("auth: "):
-                    details = f"cannot log in as {self._login.user!r}: wrong user name or password"
-                    raise rpc_error(StatusCode.UNAUTHENTICATED, "not-executed", details) from None
-                if error.code() != StatusCode.FAILED_PRECONDITION:
-                    raise
-                # Authentication is off.
-                self.value = ""
+            while self._has_password_to_try():
+                try:
+                    request = AuthenticateRequest(name=self._login.user, password=self._password)
+                    self.value = (await authenticate(request)).token
+                    self._has_logged_in, self._pause = True, 0
+                    return
+                except grpc.aio.AioRpcError as error:
+                    # Authentication is off.
+                    if error.code() == StatusCode.FAILED_PRECONDITION:
+                        self.value = ""
+                        return
+                    # "auth: " is for a user without a password.
+                    if error.code() != StatusCode.INVALID_ARGUMENT and not (error.details() or "").startswith("auth: "):
+                        raise
+                    self._on_rejected()
+        # Without a file, only a restart can give the program another password.
+        may_wait = self._has_logged_in and self._login.password_file
+        code = StatusCode.UNAVAILABLE if may_wait else StatusCode.UNAUTHENTICATED
+        raise rpc_error(code, "not-executed", f"cannot log in as {self._login.user!r}: wrong user name or password")
+
+    def _has_password_to_try(self) -> bool:
+        """Reads the file only after a rejection, so that an operator can update it before the cluster."""
+        if self._paused_until is not None:
+            rejected = self._password
+            # A file that is being replaced can be missing, empty or cut within a character.
+            with contextlib.suppress(OSError, UnicodeDecodeError):
+                self._password = self._login.current_password() or rejected
+            if self._password != rejected or time.monotonic() >= self._paused_until:
+                self._paused_until = None
+        return self._paused_until is None
+
+    def _on_rejected(self) -> None:
+        """The pause does not grow at startup, where a program may be waiting for its user to be added."""
+        if self._has_logged_in:
+            log.warning("the cluster rejects the password of %r", self._login.user)
+            self._pause = min(max(2 * self._pause, timers.LOGIN_PAUSE_MIN), timers.LOGIN_PAUSE_MAX)
+        self._paused_until = time.monotonic() + jitter(max(self._pause, timers.LOGIN_PAUSE_MIN))
 
     async def keep_fresh(self, topology: Topology) -> None:
         """Exchanges the token before it expires. A use extends it only at one replica, and not at the next leader."""
@@ -58,7 +90,13 @@ class Token:
         # The response has only trailers.
         renew: grpc.aio.UnaryStreamMultiCallable[bytes, bytes]
         renew = route.channel.unary_stream("/quorate.proxy.v1.Proxy/RenewToken")
-        trailers = await renew(b"", metadata=(("token", old),), timeout=timers.TOKEN_RETRY).trailing_metadata()
+        call = renew(b"", metadata=(("token", old),), timeout=timers.TOKEN_RETRY)
+        trailers = await call.trailing_metadata()
+        if await call.code() == StatusCode.UNAUTHENTICATED:
+            # The password has changed. If this login fails, the next exchange repeats it.
+            with contextlib.suppress(grpc.aio.AioRpcError, TimeoutError):
+                async with asyncio.timeout(timers.TOKEN_RETRY), route.guard():
+                    await self.renew(route.channel, old)
         if not trailers.get_all("quorate-token"):
             return None
         if self.value == old:

@@ -1,0 +1,75 @@
+package quorate
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"quorate/clients/go/internal/wire"
+)
+
+func passwordFile(t *testing.T) string {
+	file := filepath.Join(t.TempDir(), "password")
+	write(t, file, "old")
+	return file
+}
+
+func write(t *testing.T, file, content string) {
+	equal(t, os.WriteFile(file, []byte(content), 0o600), nil)
+}
+
+// logIn runs one login, which must send these passwords. The cluster accepts only the right one.
+func (f *fake) logIn(right string, sent ...string) codes.Code {
+	f.Helper()
+	result, login := make(chan error, 1), &f.conn.login
+	go func() { result <- login.renew(f.ctx, f.conn.topology.wait(f.ctx).conn, login.token()) }()
+	for _, password := range sent {
+		arrival, request := f.at(1), &wire.AuthenticateRequest{}
+		equal(f.T, arrival.RecvMsg(request), nil)
+		equal(f.T, request.Password, password)
+		if password == right {
+			arrival.respond(&wire.AuthenticateResponse{Token: password})
+		} else {
+			arrival.fail(codes.InvalidArgument, "")
+		}
+	}
+	return status.Code(<-result)
+}
+
+func TestThePasswordFileMayChangeBeforeTheCluster(t *testing.T) {
+	file := passwordFile(t)
+	f := newFake(t, Config{User: "u", PasswordFile: file})
+	write(t, file, "new")
+	equal(t, f.logIn("old", "old"), codes.OK)
+	equal(t, f.logIn("new", "old", "new"), codes.OK)
+}
+
+func TestARunningClientWaitsForThePasswordFileAndBacksOff(t *testing.T) {
+	file := passwordFile(t)
+	f := newFake(t, Config{User: "u", PasswordFile: file})
+	f.logIn("old", "old")
+	equal(t, os.Remove(file), nil)
+	for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 30, 30} {
+		f.conn.login.pausedUntil = time.Now()
+		equal(t, f.logIn("new", "old"), codes.Unavailable)
+		equal(t, f.conn.login.pause, seconds*time.Second)
+	}
+	write(t, file, "")
+	equal(t, f.logIn("new"), codes.Unavailable)
+	write(t, file, "ne")
+	equal(t, f.logIn("new", "ne"), codes.Unavailable)
+	write(t, file, "new")
+	equal(t, f.logIn("new", "new"), codes.OK)
+}
+
+func TestARejectedLoginIsFinalAtStartupAndWithoutAFile(t *testing.T) {
+	starting := newFake(t, Config{User: "u", PasswordFile: passwordFile(t)})
+	equal(t, starting.logIn("new", "old"), codes.Unauthenticated)
+	fixed := newFake(t, Config{User: "u", Password: "old"})
+	fixed.logIn("old", "old")
+	equal(t, fixed.logIn("new", "old"), codes.Unauthenticated)
+}

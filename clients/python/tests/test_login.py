@@ -1,0 +1,74 @@
+"""A password that changes in the cluster and in its file."""
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from grpc import StatusCode as Code
+from grpc.aio import AioRpcError
+from quorate_login.login_pb2 import AuthenticateRequest, AuthenticateResponse
+
+from quorate_worker import Login, login
+from quorate_worker.errors import rpc_error
+from quorate_worker.login import Token
+
+
+def log_in(token: Token, right: str) -> tuple[Code, list[str]]:
+    """Returns the result at a cluster that accepts only the right password, and the passwords that were sent."""
+    sent = []
+
+    async def authenticate(request: AuthenticateRequest) -> AuthenticateResponse:
+        sent.append(request.password)
+        if request.password != right:
+            raise rpc_error(Code.INVALID_ARGUMENT, "not-executed", "wrong")
+        return AuthenticateResponse(token=right)
+
+    channel: Any = SimpleNamespace(unary_unary=lambda *_: authenticate)
+    try:
+        asyncio.run(token.renew(channel, token.value))
+    except AioRpcError as error:
+        return error.code(), sent
+    return Code.OK, sent
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    (tmp_path / "password").write_text("old")
+    return tmp_path / "password"
+
+
+def test_the_file_may_change_before_the_cluster(file: Path) -> None:
+    token = Token(Login("u", password_file=file))
+    file.write_text("new")
+    assert log_in(token, "old") == (Code.OK, ["old"])
+    assert log_in(token, "new") == (Code.OK, ["old", "new"])
+
+
+def test_a_running_client_waits_for_the_file_and_backs_off(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 0
+    monkeypatch.setattr(login, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(login, "jitter", lambda pause: pause)
+    token = Token(Login("u", password_file=file))
+    log_in(token, "old")
+    file.unlink()
+    sent_at = []
+    while now < 100:
+        code, sent = log_in(token, "new")
+        assert code == Code.UNAVAILABLE
+        sent_at += [now] * len(sent)
+        now += 1
+    assert sent_at == [0, 1, 3, 7, 15, 31, 61, 91]
+    for content, sent in [(b"", []), (b"n\xc3", []), (b"ne", ["ne"])]:
+        file.write_bytes(content)
+        assert log_in(token, "new") == (Code.UNAVAILABLE, sent)
+    file.write_text("new")
+    assert log_in(token, "new") == (Code.OK, ["new"])
+
+
+def test_a_rejection_is_final_at_startup_and_without_a_file(file: Path) -> None:
+    starting, fixed = Token(Login("u", password_file=file)), Token(Login("u", "old"))
+    log_in(fixed, "old")
+    for token in (starting, fixed):
+        assert log_in(token, "new") == (Code.UNAUTHENTICATED, ["old"])
