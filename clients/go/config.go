@@ -2,7 +2,6 @@ package quorate
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -17,7 +16,7 @@ import (
 type Config struct {
 	// Seeds are the addresses of some replicas, as HOST or HOST:PORT. The connection finds the others.
 	Seeds []string
-	// TLS is nil for plain TCP.
+	// TLS is nil for plain TCP. Its RootCAs cannot change; [NewConnFromEnv] follows a CA file instead.
 	TLS *tls.Config
 	// User logs in with Password, or with the content of PasswordFile, which is read again when the cluster rejects the
 	// password. If the connection has logged in before, its calls and workers then wait for the right one.
@@ -31,7 +30,8 @@ type Config struct {
 
 // NewConnFromEnv is like [NewConn], but takes what the configuration leaves unset from the variables of the command line:
 // QUORATE_SEEDS, QUORATE_TLS_CA, QUORATE_TLS_CERT, QUORATE_TLS_KEY, QUORATE_USER and QUORATE_PASSWORD_FILE.
-func NewConnFromEnv(config Config) (_ *Conn, err error) {
+// The TLS files are read for each connection, so a new certificate or CA needs no restart.
+func NewConnFromEnv(config Config) (*Conn, error) {
 	if len(config.Seeds) == 0 {
 		seeds := os.Getenv("QUORATE_SEEDS")
 		if seeds == "" {
@@ -43,36 +43,15 @@ func NewConnFromEnv(config Config) (_ *Conn, err error) {
 		config.User, config.Password, _ = strings.Cut(os.Getenv("QUORATE_USER"), ":")
 		config.PasswordFile = os.Getenv("QUORATE_PASSWORD_FILE")
 	}
-	ca, cert, key := os.Getenv("QUORATE_TLS_CA"), os.Getenv("QUORATE_TLS_CERT"), os.Getenv("QUORATE_TLS_KEY")
-	if config.TLS == nil && ca+cert+key != "" {
-		if config.TLS, err = loadTLS(ca, cert, key); err != nil {
-			return nil, err
-		}
+	files := tlsFiles{os.Getenv("QUORATE_TLS_CA"), os.Getenv("QUORATE_TLS_CERT"), os.Getenv("QUORATE_TLS_KEY")}
+	if config.TLS != nil || files == (tlsFiles{}) {
+		return NewConn(config)
 	}
-	return NewConn(config)
-}
-
-func loadTLS(ca, cert, key string) (*tls.Config, error) {
-	if ca == "" || (cert == "") != (key == "") {
-		return nil, errors.New("TLS needs QUORATE_TLS_CA, and both or neither of QUORATE_TLS_CERT and QUORATE_TLS_KEY")
-	}
-	pem, err := os.ReadFile(ca)
+	transport, err := files.load()
 	if err != nil {
 		return nil, err
 	}
-	config := &tls.Config{RootCAs: x509.NewCertPool()}
-	if !config.RootCAs.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s has no PEM certificate", ca)
-	}
-	if cert != "" {
-		// Read for each connection, so that a renewed certificate needs no restart.
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			pair, err := tls.LoadX509KeyPair(cert, key)
-			return &pair, err
-		}
-		_, err = config.GetClientCertificate(nil)
-	}
-	return config, err
+	return newConn(config, reloadingCredentials{transport, files})
 }
 
 // addresses returns the seeds as HOST:PORT.

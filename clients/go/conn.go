@@ -39,6 +39,13 @@ var _ grpc.ClientConnInterface = (*Conn)(nil)
 
 // NewConn checks the configuration, and connects in the background.
 func NewConn(config Config) (*Conn, error) {
+	if config.TLS != nil {
+		return newConn(config, credentials.NewTLS(config.TLS))
+	}
+	return newConn(config, insecure.NewCredentials())
+}
+
+func newConn(config Config, transport credentials.TransportCredentials) (*Conn, error) {
 	seeds, err := config.addresses()
 	if err != nil {
 		return nil, err
@@ -46,10 +53,6 @@ func NewConn(config Config) (*Conn, error) {
 	password, err := config.password()
 	if err != nil {
 		return nil, err
-	}
-	transport := insecure.NewCredentials()
-	if config.TLS != nil {
-		transport = credentials.NewTLS(config.TLS)
 	}
 	options := append([]grpc.DialOption{
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(responseBytesMax)),
