@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_api::v1;
+use quorate_types::ClusterId;
 use tokio::sync::watch;
 
 use crate::catalog::{Catalog, CatalogSync};
@@ -81,6 +82,12 @@ impl Client {
     #[must_use]
     pub fn members(&self) -> Vec<v1::MemberInfo> {
         self.handle.core().topology.members()
+    }
+
+    /// Returns the id of the only cluster that this client uses: the first that has responded.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.handle.core().topology.cluster_id()
     }
 
     /// Waits until a leader responds, and returns it. Fails with [`Error::Unavailable`] if the deadline

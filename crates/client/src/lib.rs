@@ -79,7 +79,7 @@ mod writes;
 struct Readme;
 
 pub use quorate_api::v1;
-pub use quorate_types::Timestamp;
+pub use quorate_types::{ClusterId, Timestamp};
 
 pub use quorate_tls::ClientFiles as TlsFiles;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_api::v1;
-use quorate_types::NodeId;
+use quorate_types::{ClusterId, NodeId};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::Request;
@@ -156,6 +156,10 @@ impl Topology {
         self.lock().tracker.members().to_vec()
     }
 
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.lock().tracker.cluster_id()
+    }
+
     pub(crate) fn describe(&self) -> String {
         self.lock().tracker.describe()
     }
@@ -254,7 +258,7 @@ impl Topology {
     /// Whether the client has reached its cluster, but never a member at an address of its own.
     pub(super) fn is_behind_balancer(&self) -> bool {
         let tracker = &self.lock().tracker;
-        tracker.knows_cluster() && !tracker.had_direct_path()
+        tracker.cluster_id().is_some() && !tracker.had_direct_path()
     }
 
     pub(super) fn is_seed(&self, address: &str) -> bool {

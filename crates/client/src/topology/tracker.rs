@@ -103,8 +103,8 @@ impl LeaderTracker {
         self.seeds.contains(address)
     }
 
-    pub(super) fn knows_cluster(&self) -> bool {
-        self.cluster.is_some()
+    pub(super) fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster
     }
 
     /// Records that the connection to `address` broke or could not be made.

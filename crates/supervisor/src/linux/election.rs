@@ -1,10 +1,8 @@
 //! Campaigns for the elected role of an active/standby service: registers this host as a candidate, waits
 //! until the cluster grants it the role, and releases the role. The candidate with the role is its holder.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::pending;
-use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -13,14 +11,14 @@ use quorate_client::{Candidate, Client, Grant, RoleState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::known_cluster::{KnownCluster, STALE_DNS_MAX};
-use crate::settings::{ClientFactory, Error, Settings};
+use super::connection::Connection;
+use crate::settings::{Error, Settings};
 
 /// How often a standby retries its registration, or looks for failing heartbeats.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// A client is bound to one cluster id. After this long without a heartbeat, the cluster may have been
-/// restored with a new id, so the supervisor reconnects.
-const RECONNECT_AFTER: Duration = Duration::from_secs(10);
+/// After this long without a heartbeat, the candidate registers again. That finds a restored cluster, and ends the
+/// supervisor if the rejection is final.
+const REGISTER_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// The timeout of the read that tells whether an operator requested the hand-over of the role.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -31,46 +29,29 @@ pub(super) struct Precedence {
     pub(super) preempt_after: Option<Duration>,
 }
 
-/// `None` if the registration should be tried again.
-type Registration = Result<Option<(Candidate, Client)>, Error>;
-
 pub(super) struct Election<'a> {
     settings: &'a Settings,
-    connect: &'a ClientFactory,
+    connection: &'a Connection,
     precedence: Precedence,
     /// Outlives a cancelled wait. The cluster may have accepted it, so a new one would list this host twice.
-    registering: Option<LocalBoxFuture<'a, Registration>>,
-    registered: Option<(Candidate, Client)>,
+    registering: Option<LocalBoxFuture<'a, Result<Candidate, Error>>>,
+    candidate: Option<Candidate>,
     failing_since: Option<Instant>,
-    known_cluster: Rc<RefCell<KnownCluster>>,
-}
-
-fn member_addresses(client: &Client) -> Vec<String> {
-    client
-        .members()
-        .into_iter()
-        .map(|member| member.client_address)
-        .collect()
 }
 
 impl<'a> Election<'a> {
-    pub(super) fn new(settings: &'a Settings, connect: &'a ClientFactory) -> Self {
+    pub(super) fn new(settings: &'a Settings, connection: &'a Connection) -> Self {
         Self {
             settings,
-            connect,
+            connection,
             precedence: Precedence {
                 priority: settings.priority,
                 preempt_after: settings.preempt_after,
             },
             registering: None,
-            registered: None,
+            candidate: None,
             failing_since: None,
-            known_cluster: Rc::default(),
         }
-    }
-
-    fn candidate(&self) -> Option<&Candidate> {
-        self.registered.as_ref().map(|(candidate, _)| candidate)
     }
 
     pub(super) fn set_precedence(&mut self, precedence: Precedence) {
@@ -80,7 +61,7 @@ impl<'a> Election<'a> {
     }
 
     fn send_precedence(&self, event: &str) {
-        let Some(candidate) = self.candidate() else {
+        let Some(candidate) = &self.candidate else {
             return;
         };
         candidate.set_preempt_after(self.precedence.preempt_after);
@@ -101,7 +82,7 @@ impl<'a> Election<'a> {
         is_eligible: bool,
     ) -> Result<(Grant, watch::Receiver<RoleState>), Error> {
         loop {
-            let Some((candidate, _)) = &self.registered else {
+            let Some(candidate) = &self.candidate else {
                 self.register().await?;
                 continue;
             };
@@ -112,7 +93,7 @@ impl<'a> Election<'a> {
                     tracing::warn!("heartbeats fail: {error}");
                     self.failing_since = Some(Instant::now());
                 }
-                (Some(_), Some(since)) if since.elapsed() >= RECONNECT_AFTER => {
+                (Some(_), Some(since)) if since.elapsed() >= REGISTER_AGAIN_AFTER => {
                     self.stop_renewing();
                     continue;
                 }
@@ -135,16 +116,15 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Starts an attempt to register, or continues the one that a cancelled call has started.
+    /// Starts to register, or continues what a cancelled call has started.
     async fn register(&mut self) -> Result<(), Error> {
-        let registering = self.registering.get_or_insert_with(|| {
-            let known_cluster = Rc::clone(&self.known_cluster);
-            try_register(self.settings, self.connect, self.precedence, known_cluster).boxed_local()
-        });
+        let registering = self
+            .registering
+            .get_or_insert_with(|| register(self.settings, self.connection, self.precedence).boxed_local());
         let registration = registering.await;
         self.registering = None;
-        self.registered = registration?;
-        // The precedence may have changed since the attempt began.
+        self.candidate = Some(registration?);
+        // The precedence may have changed since the registration began.
         self.send_precedence("registered as a candidate");
         Ok(())
     }
@@ -152,7 +132,7 @@ impl<'a> Election<'a> {
     /// Releases the role, which confirms that the service has stopped. The candidate is not eligible until
     /// the next [`Self::wait_for_grant`].
     pub(super) fn release(&self, token: u64) {
-        if let Some(candidate) = self.candidate() {
+        if let Some(candidate) = &self.candidate {
             candidate.set_eligible(false);
             candidate.release(token);
         }
@@ -160,15 +140,13 @@ impl<'a> Election<'a> {
 
     /// Does not confirm that the service has stopped, so a successor must wait until the lease expires.
     pub(super) fn stop_renewing(&mut self) {
-        if let Some((_, client)) = self.registered.take() {
-            self.known_cluster.borrow_mut().set(member_addresses(&client));
-        }
+        self.candidate = None;
         self.failing_since = None;
     }
 
     /// Stays ineligible, and releases any grant that was already in flight. No service may be running.
     pub(super) async fn decline_grants(&self) -> Infallible {
-        if let Some(candidate) = self.candidate() {
+        if let Some(candidate) = &self.candidate {
             candidate.set_eligible(false);
             let mut states = candidate.state();
             loop {
@@ -187,10 +165,7 @@ impl<'a> Election<'a> {
     /// Whether the holder was asked to stop in favour of a candidate that does not outrank `priority`. Only a
     /// manual transfer by an operator does that; preemption needs a higher priority.
     pub(super) async fn is_manual_transfer(&self, priority: u32) -> bool {
-        let Some((_, client)) = &self.registered else {
-            return false;
-        };
-        let roles = client.roles();
+        let roles = self.connection.client().roles();
         let Ok(Ok(Some(role))) = timeout(READ_TIMEOUT, roles.get(&self.settings.service.role)).await else {
             return false;
         };
@@ -201,24 +176,37 @@ impl<'a> Election<'a> {
 
     /// Leaves the election. No service may be running.
     pub(super) async fn resign(&mut self) {
-        if let Some((candidate, client)) = self.registered.take() {
-            if let Err(error) = candidate.resign().await {
-                tracing::warn!("cannot leave the election, so the candidate will expire: {error}");
-            }
-            client.close().await;
+        if let Some(candidate) = self.candidate.take()
+            && let Err(error) = candidate.resign().await
+        {
+            tracing::warn!("cannot leave the election, so the candidate will expire: {error}");
         }
     }
 }
 
 /// The new candidate is not eligible, so dropping this future leaves no grant behind.
-async fn try_register(
+async fn register(
     settings: &Settings,
-    connect: &ClientFactory,
+    connection: &Connection,
     precedence: Precedence,
-    known_cluster: Rc<RefCell<KnownCluster>>,
-) -> Registration {
+) -> Result<Candidate, Error> {
+    loop {
+        let client = connection.client();
+        tokio::select! {
+            biased;
+            registration = register_at(&client, settings, precedence) => return registration,
+            () = connection.follow_seeds() => {}
+        }
+    }
+}
+
+/// Keeps trying while the cluster is unavailable.
+async fn register_at(
+    client: &Client,
+    settings: &Settings,
+    precedence: Precedence,
+) -> Result<Candidate, Error> {
     let Settings { service, ttl, .. } = settings;
-    let client = connect().map_err(Error::Setup)?;
     let mut campaign = client
         .roles()
         .campaign(service.role.as_str(), service.candidate.as_str())
@@ -228,30 +216,13 @@ async fn try_register(
     if let Some(delay) = precedence.preempt_after {
         campaign = campaign.preempt_after(delay);
     }
-    let is_known = || {
-        known_cluster
-            .borrow_mut()
-            .accepts(&member_addresses(&client), Instant::now())
-    };
-    let started = match client.ready().await {
-        Ok(leader) if !is_known() => {
-            tracing::warn!(
-                leader = leader.address,
-                "a seed leads to a cluster with other members; using it only if that lasts {STALE_DNS_MAX:?}"
-            );
-            sleep(RETRY_INTERVAL).await;
-            return Ok(None);
+    loop {
+        match campaign.clone().start().await {
+            Err(error @ quorate_client::Error::Unavailable { .. }) => {
+                tracing::warn!("waiting for the cluster: {error}");
+                sleep(RETRY_INTERVAL).await;
+            }
+            started => return started.map_err(|error| Error::Cluster(Box::new(error))),
         }
-        Ok(_) => campaign.start().await,
-        Err(error) => Err(error),
-    };
-    match started {
-        Ok(candidate) => Ok(Some((candidate, client))),
-        Err(error @ quorate_client::Error::Unavailable { .. }) => {
-            tracing::warn!("waiting for the cluster: {error}");
-            sleep(RETRY_INTERVAL).await;
-            Ok(None)
-        }
-        Err(error) => Err(Error::Cluster(Box::new(error))),
     }
 }

@@ -10,15 +10,17 @@ use tokio::time::Instant;
 /// How long DNS may still return a freed address. Kubernetes caches a record for 30 s.
 pub(super) const STALE_DNS_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Default)]
 pub(super) struct KnownCluster {
     addresses: Vec<String>,
     foreign_since: Option<Instant>,
 }
 
 impl KnownCluster {
-    pub(super) fn set(&mut self, addresses: Vec<String>) {
-        (self.addresses, self.foreign_since) = (addresses, None);
+    pub(super) fn new(addresses: Vec<String>) -> Self {
+        Self {
+            addresses,
+            foreign_since: None,
+        }
     }
 
     /// Whether to register at a cluster whose members have these addresses.
@@ -39,9 +41,9 @@ mod tests {
     #[test]
     fn a_cluster_with_other_addresses_is_accepted_only_after_dns_has_caught_up() {
         let members = |letters: &str| Vec::from_iter(letters.chars().map(String::from));
-        let (mut known, now) = (KnownCluster::default(), Instant::now());
-        assert!(known.accepts(&members("abc"), now));
-        known.set(members("abc"));
+        let now = Instant::now();
+        assert!(KnownCluster::new(Vec::new()).accepts(&members("abc"), now));
+        let mut known = KnownCluster::new(members("abc"));
         for (letters, want) in [
             ("abc", true),
             ("a", true),

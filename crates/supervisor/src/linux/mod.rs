@@ -9,6 +9,7 @@ mod check;
 mod cleanup;
 mod clock;
 mod command;
+mod connection;
 mod election;
 mod holder;
 mod host;

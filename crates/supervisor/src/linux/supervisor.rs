@@ -13,6 +13,7 @@ use tracing::{Instrument, Span};
 use super::backoff::Backoff;
 use super::channel::{StopReason, WatchdogEvent};
 use super::clock::{ClockAnchor, Timer};
+use super::connection::Connection;
 use super::election::{Election, Precedence};
 use super::holder::{self, RoleGrant, ServiceOutcome, SupervisorContext};
 use super::host::{HostEvent, HostMonitor};
@@ -43,7 +44,7 @@ pub fn run(
     async move {
         let signals = Signals::install().map_err(setup_error("install signal handlers"))?;
         // Checks the connection settings before anything is changed.
-        drop(connect().map_err(Error::Setup)?);
+        let connection = Connection::new(connect)?;
         let children = Children::new().map_err(setup_error("supervise processes through /proc"))?;
         if reload.is_some() || has_scripts(&settings) {
             let hidden = title::set_name("quorate").and_then(|()| title::hide_arguments());
@@ -54,7 +55,7 @@ pub fn run(
         let (notifier, notifying) = Notifier::new(&children);
         let host = HostMonitor::new(settings, reload, signals, notifier, &children);
         tokio::select! {
-            (ended, ()) = join(supervise(host, &children, &connect), notifying) => ended,
+            (ended, ()) = join(supervise(host, &children, &connection), notifying) => ended,
             never = children.reap() => match never {},
         }
     }
@@ -72,11 +73,11 @@ fn has_scripts(settings: &Settings) -> bool {
 }
 
 /// Runs a supervisor, and another one after each reload that changes the service.
-async fn supervise(mut host: HostMonitor, children: &Children, connect: &ClientFactory) -> Result<u8, Error> {
+async fn supervise(mut host: HostMonitor, children: &Children, connection: &Connection) -> Result<u8, Error> {
     loop {
         let settings = Rc::clone(&host.settings);
         let mut supervisor = tokio::select! {
-            started = Supervisor::start(&settings, children, connect) => started?,
+            started = Supervisor::start(&settings, children, connection) => started?,
             () = host.signals.wait_for_termination() => return Ok(0),
         };
         let ended = supervisor.run(&mut host).await;
@@ -113,7 +114,7 @@ impl<'a> Supervisor<'a> {
     async fn start(
         settings: &'a Settings,
         children: &'a Children,
-        connect: &'a ClientFactory,
+        connection: &'a Connection,
     ) -> Result<Self, Error> {
         let service = &settings.service;
         preflight::validate(settings).map_err(Error::Setup)?;
@@ -134,7 +135,7 @@ impl<'a> Supervisor<'a> {
             context: SupervisorContext {
                 settings,
                 children,
-                election: Election::new(settings, connect),
+                election: Election::new(settings, connection),
                 timer: Timer::new().map_err(setup_error("create a timer"))?,
                 probe,
             },
