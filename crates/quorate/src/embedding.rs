@@ -103,11 +103,8 @@ impl Builder {
         T: Serialize + DeserializeOwned,
         E: Serialize + DeserializeOwned,
     {
-        let earlier = self
-            .0
-            .application
-            .commands
-            .insert(command.name, erase_types(handler));
+        let handler = erase_types(command.allows_unknown_fields, handler);
+        let earlier = self.0.application.commands.insert(command.name, handler);
         assert!(earlier.is_none(), "two commands are named {}", command.name);
         self
     }

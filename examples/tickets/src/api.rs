@@ -1,7 +1,8 @@
 //! The HTTP API. Every replica serves all of it.
 
+use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::routing::get;
 use axum::{Json, Router};
 use quorate::{CommandError, Handle, NotExecuted, Readiness};
@@ -17,14 +18,22 @@ pub fn router(handle: Handle) -> Router {
         .with_state(handle)
 }
 
+/// The body is optional: `{"holder": "Ann"}`.
 async fn buy(
     State(handle): State<Handle>,
     Path(event): Path<String>,
+    uri: Uri,
     headers: HeaderMap,
+    body: Bytes,
 ) -> Result<Json<Ticket>, Failure> {
     let key = headers.get("idempotency-key").map(|key| key.to_str()).transpose();
     let key = key.map_err(|_| (StatusCode::BAD_REQUEST, "the key must be ASCII".to_owned()))?;
-    let bought = handle.call_with_key(BUY, key, &Order { event }).await;
+    let json: &[u8] = if body.is_empty() { b"{}" } else { &body };
+    let Json(order) = Json::from_bytes(json).map_err(|error| (error.status(), error.body_text()))?;
+    let order = Order { event, ..order };
+    // Unlike the JSON of `order`, these bytes are the same in every release.
+    let sent = [uri.path().as_bytes(), b" ", &body].concat();
+    let bought = handle.call_with_fingerprint(BUY, key, &sent, &order).await;
     bought
         .map(Json)
         .map_err(|error| (status_of(&error), error.to_string()))

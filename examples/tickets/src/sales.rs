@@ -5,17 +5,21 @@ use serde::{Deserialize, Serialize};
 
 /// The number of tickets that each event has sold.
 pub const SOLD: Table<u64> = Table::new("sold");
-pub const BUY: Command<Order, Ticket, SoldOut> = Command::new("buy");
+pub const BUY: Command<Order, Ticket, SoldOut> = Command::new("buy").allow_unknown_fields();
 const SEATS: u64 = 50_000;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Order {
     pub event: String,
+    /// The name to print on the ticket.
+    pub holder: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct Ticket {
     pub number: u64,
+    pub holder: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,5 +31,6 @@ pub fn buy(tx: &mut Transaction, order: &Order) -> Result<Ticket, CommandError<S
         return Err(CommandError::Rejected(SoldOut));
     }
     tx.put(SOLD, &order.event, &number);
-    Ok(Ticket { number })
+    let holder = order.holder.clone();
+    Ok(Ticket { number, holder })
 }

@@ -18,7 +18,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::definition::{Command, CommandError, NotExecuted};
-use super::fingerprint::fingerprint;
+use super::fingerprint;
 use super::results::SWEEP_INTERVAL;
 use super::wire::{self, Failure, Invocation, Reply, SERVICE};
 use crate::store::handle::{KeyStore, TIMEOUT};
@@ -39,8 +39,8 @@ pub struct Handle {
     free_slots: Arc<Mutex<Vec<(u128, u64)>>>,
 }
 
-/// A caller's key, and the hash of its command and request.
-type Key<'a> = (&'a str, Vec<u8>);
+/// A caller's key, and its own fingerprint of the request.
+type Key<'a> = (&'a str, Option<&'a [u8]>);
 
 impl Handle {
     pub(crate) fn new(store: KeyStore, forwarder: Forwarder) -> Self {
@@ -93,6 +93,9 @@ impl Handle {
     /// runs nothing, for [ten minutes](crate::Builder::command_key_retention).
     ///
     /// All commands and all of the program's users share the keys. An empty key is an error.
+    ///
+    /// The later request must have the same JSON, apart from the order of members and those that are null. If its type
+    /// may change, or a null has a meaning, use [`Self::call_with_fingerprint`].
     pub async fn call_with_key<R, T, E>(
         &self,
         command: Command<R, T, E>,
@@ -104,8 +107,43 @@ impl Handle {
         T: DeserializeOwned,
         E: DeserializeOwned,
     {
+        self.call_typed(command, key.map(|key| (key, None)), request)
+            .await
+    }
+
+    /// Like [`Self::call_with_key`], but two calls of a command are the same request if their `fingerprint` is equal.
+    /// So a build with other types recognizes a repeated call. Without a key, the fingerprint has no effect.
+    ///
+    /// Pass all that the client has chosen, as it sent it: for example the HTTP path and body. Only a hash is stored.
+    /// If one of the two calls used [`Self::call_with_key`], its rule applies.
+    pub async fn call_with_fingerprint<R, T, E>(
+        &self,
+        command: Command<R, T, E>,
+        key: Option<&str>,
+        fingerprint: &[u8],
+        request: &R,
+    ) -> Result<T, CommandError<E>>
+    where
+        R: Serialize + DeserializeOwned,
+        T: DeserializeOwned,
+        E: DeserializeOwned,
+    {
+        self.call_typed(command, key.map(|key| (key, Some(fingerprint))), request)
+            .await
+    }
+
+    async fn call_typed<R, T, E>(
+        &self,
+        command: Command<R, T, E>,
+        key: Option<Key<'_>>,
+        request: &R,
+    ) -> Result<T, CommandError<E>>
+    where
+        R: Serialize + DeserializeOwned,
+        T: DeserializeOwned,
+        E: DeserializeOwned,
+    {
         let json = json::encode(request).map_err(|why| invalid(&why).into_error())?;
-        let key = key.map(|key| (key, fingerprint(command.name, &json)));
         let reply = self
             .call_encoded(command.name, key, json)
             .await
@@ -134,30 +172,26 @@ impl Handle {
                     json.len()
                 )));
             }
-            if let Some((key, fingerprint)) = key {
+            if let Some((key, own)) = key {
                 if key.is_empty() {
                     return Err(invalid("its key is empty"));
                 }
-                let row = format!("{:.32x}", Sha256::digest(key));
-                return self
-                    .invoke(
-                        name,
-                        &Invocation {
-                            row,
-                            sequence: 0,
-                            fingerprint,
-                            json,
-                        },
-                    )
-                    .await;
+                let call = Invocation {
+                    row: format!("{:.32x}", Sha256::digest(key)),
+                    sequence: 0,
+                    fingerprint: fingerprint::of_json(name, &json),
+                    caller_fingerprint: own.map_or_else(Vec::new, |own| fingerprint::of_bytes(name, own)),
+                    json,
+                };
+                return self.invoke(name, &call).await;
             }
             let free_slots = || self.free_slots.lock().unwrap_or_else(PoisonError::into_inner);
             let (slot, last) = free_slots().pop().unwrap_or_else(|| (entropy::random_u128(), 0));
             let call = Invocation {
                 row: format!("{slot:032x}"),
                 sequence: last + 1,
-                fingerprint: Vec::new(),
                 json,
+                ..Invocation::default()
             };
             let result = self.invoke(name, &call).await;
             // A late attempt of this call fails once the next one has committed.

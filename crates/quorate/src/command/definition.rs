@@ -10,6 +10,7 @@ use crate::store::error::StoreError;
 /// Add its handler with [`Builder::command`](crate::Builder::command). `Error` is the program's own reason to reject a request.
 pub struct Command<Request, Response, Error = ()> {
     pub(crate) name: &'static str,
+    pub(crate) allows_unknown_fields: bool,
     types: PhantomData<fn(Request) -> (Response, Error)>,
 }
 
@@ -35,8 +36,20 @@ impl<Request, Response, Error> Command<Request, Response, Error> {
         }
         Self {
             name,
+            allows_unknown_fields: false,
             types: PhantomData,
         }
+    }
+
+    /// Makes the leader decode a request by serde's rules alone, so that the type can change in a rolling upgrade.
+    /// Otherwise a field that the leader's build does not know causes [`NotExecuted::Unsupported`], unless it is null.
+    ///
+    /// **An older leader then ignores a new field,** even one such as `dry_run`. Give that a new command.
+    /// With a key, call the command through [`Handle::call_with_fingerprint`](crate::Handle::call_with_fingerprint).
+    #[must_use]
+    pub const fn allow_unknown_fields(mut self) -> Self {
+        self.allows_unknown_fields = true;
+        self
     }
 }
 

@@ -1,15 +1,19 @@
-//! The hash by which a key recognizes its request. It is stored, so it must not change between releases.
+//! The hashes by which a key recognizes its request. They are stored, so they must not change between releases.
 
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-pub(super) fn fingerprint(command: &str, json: &[u8]) -> Vec<u8> {
+pub(super) fn of_json(command: &str, json: &[u8]) -> Vec<u8> {
+    of_bytes(command, canonical(&String::from_utf8_lossy(json)).as_bytes())
+}
+
+pub(super) fn of_bytes(command: &str, bytes: &[u8]) -> Vec<u8> {
     let hash = Sha256::new()
         .chain_update(command)
         .chain_update("/")
-        .chain_update(canonical(&String::from_utf8_lossy(json)));
+        .chain_update(bytes);
     hash.finalize()[..16].to_vec()
 }
 
@@ -38,6 +42,13 @@ fn canonical(json: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hashes_are_pinned() {
+        let pinned = 0x0fe0_992d_4807_525d_d089_12b1_73ff_ec13_u128.to_be_bytes();
+        assert_eq!(of_json("buy", br#"{"b":null,"a":1}"#), pinned);
+        assert_eq!(of_bytes("buy", br#"{"a":1}"#), pinned);
+    }
 
     #[test]
     fn order_and_null_members_do_not_count_and_numbers_are_exact() {

@@ -27,6 +27,7 @@ pub(crate) type Handler = Arc<dyn Fn(&[u8]) -> Result<Closure, String> + Send + 
 type Closure = Box<dyn FnMut(&mut Transaction<'_>) -> Result<Reply, Failure> + Send>;
 
 pub(crate) fn erase_types<R, T, E>(
+    allows_unknown_fields: bool,
     handler: impl Fn(&mut Transaction<'_>, &R) -> Result<T, CommandError<E>> + Send + Sync + 'static,
 ) -> Handler
 where
@@ -38,7 +39,7 @@ where
     Arc::new(move |encoded| {
         let request: R = serde_json::from_slice(encoded).map_err(|error| error.to_string())?;
         // An older build would ignore a field such as `dry_run`.
-        if let Some(field) = json::unknown_fields::<R>(encoded).first() {
+        if !allows_unknown_fields && let Some(field) = json::unknown_fields::<R>(encoded).first() {
             return Err(format!("it does not know the field {field}"));
         }
         let handler = Arc::clone(&handler);

@@ -30,6 +30,19 @@ struct StoredResult {
     written_at_ms: u64,
     #[prost(message, optional, tag = "4")]
     reply: Option<Reply>,
+    #[prost(bytes = "vec", tag = "5")]
+    caller_fingerprint: Vec<u8>,
+}
+
+impl StoredResult {
+    /// The JSON decides if either call came from a build that passes no fingerprint, or went through such a leader.
+    fn has_request_of(&self, call: &Invocation) -> bool {
+        if self.caller_fingerprint.is_empty() || call.caller_fingerprint.is_empty() {
+            self.fingerprint == call.fingerprint
+        } else {
+            self.caller_fingerprint == call.caller_fingerprint
+        }
+    }
 }
 
 /// The reply of an earlier attempt of this call, or of an earlier call with its key.
@@ -45,7 +58,7 @@ pub(super) fn find(tx: &Transaction<'_>, call: &Invocation) -> Result<Option<Rep
     })?;
     if stored.sequence < call.sequence {
         Ok(None)
-    } else if stored.sequence == call.sequence && stored.fingerprint == call.fingerprint {
+    } else if stored.sequence == call.sequence && stored.has_request_of(call) {
         Ok(stored.reply)
     } else {
         let why = "its key was used for another request".to_owned();
@@ -59,6 +72,7 @@ pub(super) fn store(tx: &mut Transaction<'_>, call: &Invocation, reply: &Reply, 
         fingerprint: call.fingerprint.clone(),
         written_at_ms: clock.unix_ms(),
         reply: Some(reply.clone()),
+        caller_fingerprint: call.caller_fingerprint.clone(),
     };
     tx.put_response(RESULTS.stored_key(&call.row), stored.encode_to_vec());
 }
@@ -83,7 +97,7 @@ mod tests {
     /// Only an embedding program writes these rows, so the recorded data directories have none.
     #[test]
     fn the_encoding_of_a_result_is_pinned() {
-        let stored = StoredResult {
+        let mut stored = StoredResult {
             sequence: 1,
             fingerprint: b"f".to_vec(),
             written_at_ms: 3,
@@ -92,10 +106,11 @@ mod tests {
                 json: b"{}".to_vec(),
                 revision: 0,
             }),
+            caller_fingerprint: Vec::new(),
         };
-        assert_eq!(
-            stored.encode_to_vec(),
-            b"\x08\x01\x12\x01f\x18\x03\x22\x06\x08\x01\x12\x02{}"
-        );
+        let released = b"\x08\x01\x12\x01f\x18\x03\x22\x06\x08\x01\x12\x02{}";
+        assert_eq!(stored.encode_to_vec(), released);
+        stored.caller_fingerprint = b"c".to_vec();
+        assert_eq!(stored.encode_to_vec(), [&released[..], b"\x2a\x01c"].concat());
     }
 }

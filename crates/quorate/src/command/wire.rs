@@ -20,11 +20,14 @@ pub(super) struct Invocation {
     /// Counts the calls of a slot from 1. It is 0 with a key.
     #[prost(uint64, tag = "2")]
     pub(super) sequence: u64,
-    /// With a key, the hash of the command and its request.
+    /// With a key, the hash of the command and its request's JSON.
     #[prost(bytes = "vec", tag = "3")]
     pub(super) fingerprint: Vec<u8>,
     #[prost(bytes = "vec", tag = "4")]
     pub(super) json: Vec<u8>,
+    /// The hash of the command and the caller's own fingerprint, if it has one. Release 0.7.0 ignores it.
+    #[prost(bytes = "vec", tag = "5")]
+    pub(super) caller_fingerprint: Vec<u8>,
 }
 
 /// This is a stored format too.

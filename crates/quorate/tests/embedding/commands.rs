@@ -42,7 +42,7 @@ fn configure(builder: Builder) -> Builder {
         })
 }
 
-fn cause<T, E>(result: Result<T, CommandError<E>>) -> Option<NotExecuted> {
+pub(crate) fn cause<T, E>(result: Result<T, CommandError<E>>) -> Option<NotExecuted> {
     match result {
         Err(CommandError::NotExecuted(cause, _)) => Some(cause),
         _ => None,
