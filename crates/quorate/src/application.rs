@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 
 use crate::auth::EtcdAuthorizer;
+use crate::command::key_quota::KeyQuota;
 use crate::command::{self, results};
 use crate::health::metrics::{self, UserMetrics};
 use crate::health::report::Report;
@@ -135,11 +136,18 @@ impl Application {
         if !self.commands.is_empty() {
             let retention = self.key_retention.unwrap_or(results::RETENTION_DEFAULT);
             let expiry = results::expire(store.clone(), Arc::clone(&clock), retention);
-            tokio::spawn(store.stopped.run_until_cancelled_owned(expiry));
+            tokio::spawn(store.stopped.clone().run_until_cancelled_owned(expiry));
+            let quota = KeyQuota::new(store.clone());
+            program.spawn(
+                store
+                    .stopped
+                    .clone()
+                    .run_until_cancelled_owned(Arc::clone(&quota).follow()),
+            );
             routes = gate.add_commands(
                 routes,
                 command::wire::SERVICE,
-                command::leader::service(self.commands, clock),
+                command::leader::service(self.commands, clock, quota),
             );
         }
         (context, routes)

@@ -111,6 +111,9 @@ impl Builder {
 
     /// Sets how long the result of [`Handle::call_with_key`] is kept, by the wall clock. The default is ten minutes, and
     /// the minimum is one. Use the same value on every replica.
+    ///
+    /// Keys may take three quarters of the quota that rows and history leave. Beyond that, a call with a new key
+    /// fails with [`NotExecuted::ResourceExhausted`](crate::NotExecuted::ResourceExhausted).
     pub fn command_key_retention(mut self, retention: Duration) -> Self {
         self.0.application.key_retention = Some(retention);
         self

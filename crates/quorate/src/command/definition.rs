@@ -87,7 +87,7 @@ pub enum CommandError<E = ()> {
 pub enum NotExecuted {
     /// No leader could run it in time. Try again.
     Unavailable,
-    /// The leader is overloaded, or the store is full. Try again later.
+    /// The leader is overloaded, the store is full, or keys have used up their share of it. Try again later.
     ResourceExhausted,
     /// Its key was used for another command or request.
     KeyReused,

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tonic::body::Body;
 
 use super::definition::{CommandError, NotExecuted};
+use super::key_quota::KeyQuota;
 use super::results;
 use super::wire::{self, Failure, Invocation, Reply};
 use crate::leader_guard::LeaderGuard;
@@ -63,12 +64,16 @@ where
 }
 
 /// The service of all commands. Its requests have their guard and their deadline as an extension.
-pub(crate) fn service(handlers: BTreeMap<&'static str, Handler>, clock: Arc<dyn Clock>) -> UserService {
-    let shared = Arc::new((handlers, clock));
+pub(crate) fn service(
+    handlers: BTreeMap<&'static str, Handler>,
+    clock: Arc<dyn Clock>,
+    quota: Arc<KeyQuota>,
+) -> UserService {
+    let shared = Arc::new((handlers, clock, quota));
     UserService::new(tower::service_fn(move |request| {
         let shared = Arc::clone(&shared);
         async move {
-            let result = run(&shared.0, &*shared.1, request).await;
+            let result = run(&shared.0, &*shared.1, &shared.2, request).await;
             Ok(result.unwrap_or_else(|failure| failure.into_status().into_http()))
         }
     }))
@@ -77,6 +82,7 @@ pub(crate) fn service(handlers: BTreeMap<&'static str, Handler>, clock: Arc<dyn 
 async fn run(
     handlers: &BTreeMap<&'static str, Handler>,
     clock: &dyn Clock,
+    quota: &KeyQuota,
     request: Request<Body>,
 ) -> Result<Response<Body>, Failure> {
     let (mut head, body) = request.into_parts();
@@ -94,12 +100,18 @@ async fn run(
         |why: &str| unsupported(format!("the leader cannot decode the request of {name}: {why}"));
     let call: Invocation = wire::decode(&body.to_bytes()).ok_or_else(|| undecodable("it is malformed"))?;
     let mut closure = prepare(&call.json).map_err(|why| undecodable(&why))?;
+    let mut reservation = None;
     let once = |tx: &mut Transaction<'_>| {
+        // That of an earlier run must not count against this one.
+        drop(reservation.take());
         if let Some(reply) = results::find(tx, &call)? {
             return Ok::<_, Failure>(reply);
         }
         let reply = closure(tx)?;
         results::store(tx, &call, &reply, clock);
+        if call.has_key() {
+            reservation = Some(quota.admit(tx)?);
+        }
         Ok(reply)
     };
     leader.wait_for_views().await?;

@@ -13,7 +13,7 @@ use crate::store::sweep::sweep;
 use crate::store::table::Table;
 use crate::store::transaction::Transaction;
 
-const RESULTS: Table<Vec<u8>> = Table::raw("/quorate/commands/");
+pub(super) const RESULTS: Table<Vec<u8>> = Table::raw("/quorate/commands/");
 pub(crate) const RETENTION_DEFAULT: Duration = Duration::from_secs(600);
 /// A row lasts at least this long, whatever the wall clocks do. No call lasts longer.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

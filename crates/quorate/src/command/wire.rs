@@ -30,6 +30,12 @@ pub(super) struct Invocation {
     pub(super) caller_fingerprint: Vec<u8>,
 }
 
+impl Invocation {
+    pub(super) fn has_key(&self) -> bool {
+        self.sequence == 0
+    }
+}
+
 /// This is a stored format too.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Reply {

@@ -127,6 +127,20 @@ pub(crate) fn text(health: &Health, image: &StateImage) -> String {
             health.request_bytes.load(Ordering::Relaxed) as f64,
         ),
     ];
+    if let Some(keys) = state.command_keys {
+        families.extend([
+            Family::gauge(
+                "quorate_program_command_key_bytes",
+                "Bytes of the quota that the stored results of commands take",
+                keys.bytes as f64,
+            ),
+            Family::gauge(
+                "quorate_program_command_key_limit_bytes",
+                "Bytes of stored results from which calls with new keys are rejected",
+                keys.limit_bytes as f64,
+            ),
+        ]);
+    }
     families.extend(transaction_families(health));
     metric_family::text(families) + &state.user_metrics
 }

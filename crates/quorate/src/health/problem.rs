@@ -18,6 +18,7 @@ pub(crate) enum Kind {
     CallFailure,
     OverBudget,
     Stall,
+    KeyQuota,
 }
 
 impl Kind {
@@ -32,6 +33,7 @@ impl Kind {
             Self::CallFailure => "call_failure",
             Self::OverBudget => "over_budget",
             Self::Stall => "stall",
+            Self::KeyQuota => "key_quota",
         }
     }
 }
@@ -60,7 +62,10 @@ impl Problem {
 
     /// For a reader without a login. Error messages can quote rows.
     pub(crate) fn without_data(mut self) -> Self {
-        if !matches!(self.kind, Kind::DataVersion | Kind::OverBudget | Kind::Stall) {
+        if !matches!(
+            self.kind,
+            Kind::DataVersion | Kind::OverBudget | Kind::Stall | Kind::KeyQuota
+        ) {
             "the replica's log has the details".clone_into(&mut self.cause);
         }
         if !self.key.is_empty() {
@@ -117,6 +122,11 @@ impl fmt::Display for Problem {
                 "{cause}; look for an endless loop, split the work, or raise Builder::transaction_budget"
             ),
             Kind::Stall => write!(f, "{cause}; look for blocking calls in tasks, handlers and views"),
+            Kind::KeyQuota => write!(
+                f,
+                "calls with new keys are rejected, because {cause}; wait until keys expire, lower \
+                 Builder::command_key_retention, or raise quota_backend_bytes"
+            ),
         }
     }
 }

@@ -57,6 +57,15 @@ pub(crate) struct State {
     pub(crate) stuck: Option<Term>,
     pub(crate) failures: BTreeMap<(Kind, String), Failures>,
     pub(crate) user_metrics: String,
+    /// Set if the program has commands.
+    pub(crate) command_keys: Option<KeyUsage>,
+}
+
+/// What the stored results of commands take of the quota, and may take.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyUsage {
+    pub(crate) bytes: u64,
+    pub(crate) limit_bytes: u64,
 }
 
 pub(crate) struct StuckClosure {

@@ -78,6 +78,18 @@ impl Proposal {
     }
 }
 
+impl Transaction<'_> {
+    /// Whether this deletes something, and is accepted however full the store is.
+    pub(crate) fn frees_space(&self) -> bool {
+        let deletes_item = self.changes.items.iter().any(|item| !item.grows_state());
+        (deletes_item || effect(self.before, &self.changes.writes).deletes)
+            && matches!(
+                growth(self.before, &self.changes),
+                Growth::Nothing | Growth::MemoryOnly
+            )
+    }
+}
+
 fn range_read(before: &PendingState, keys: &KeyRange) -> RangeRead {
     RangeRead::new(
         &keys.start,

@@ -286,6 +286,14 @@ impl<'a> Transaction<'a> {
         self.changes.response = Some((stored_key.into(), Some(uncommitted_row(value))));
     }
 
+    /// The size of the response's key and value.
+    pub(crate) fn response_bytes(&self) -> usize {
+        let response = self.changes.response.as_ref();
+        response.map_or(0, |(key, row)| {
+            key.len() + row.as_ref().map_or(0, |row| row.value.len())
+        })
+    }
+
     pub(crate) fn take_dropped_fields(&mut self) -> Vec<Problem> {
         std::mem::take(&mut self.changes.dropped_fields)
     }

@@ -181,7 +181,7 @@ async fn no_client_can_call_a_command_and_the_program_needs_no_login() {
 }
 
 #[derive(Default)]
-struct SteppedClock(AtomicU64);
+pub(crate) struct SteppedClock(pub(crate) AtomicU64);
 
 impl Clock for SteppedClock {
     fn unix_ms(&self) -> u64 {

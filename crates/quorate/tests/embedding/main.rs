@@ -6,6 +6,7 @@ mod budgets;
 mod callers;
 mod cancellation;
 mod cluster;
+mod command_keys;
 mod command_types;
 mod commands;
 mod contention;
