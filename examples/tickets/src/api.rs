@@ -42,10 +42,12 @@ async fn buy(
 fn status_of(error: &CommandError<SoldOut>) -> StatusCode {
     match error {
         CommandError::Rejected(SoldOut) => StatusCode::CONFLICT,
-        CommandError::NotExecuted(NotExecuted::KeyReused | NotExecuted::Failed, _) => {
-            StatusCode::UNPROCESSABLE_ENTITY
-        }
-        CommandError::NotExecuted(..) => StatusCode::SERVICE_UNAVAILABLE,
+        CommandError::NotExecuted(cause, _) => match cause {
+            NotExecuted::AlreadyExists => StatusCode::CONFLICT,
+            NotExecuted::KeyReused | NotExecuted::Invalid => StatusCode::UNPROCESSABLE_ENTITY,
+            NotExecuted::Failed => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        },
         CommandError::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
     }
 }

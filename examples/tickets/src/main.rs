@@ -56,7 +56,7 @@ async fn serve(flags: Flags) -> Result<(), TaskError> {
     let builder = builder.command_key_retention(Duration::from_secs(flags.repeat_seconds));
     let coordinator = builder.start().await?;
 
-    let server = axum::serve(listener, api::router(coordinator.handle()));
+    let server = axum::serve(listener, api::router(coordinator.handle().with_detailed_errors()));
     tokio::select! {
         served = server.with_graceful_shutdown(async move { _ = sigterm.recv().await }) => served?,
         // The other replicas take over once this process has ended.

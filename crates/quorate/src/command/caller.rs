@@ -35,6 +35,7 @@ pub struct Handle {
     store: KeyStore,
     forwarder: Forwarder,
     timeout: Duration,
+    has_detailed_errors: bool,
     /// The rows for calls without a key that have no call in flight, each with its last sequence number.
     free_slots: Arc<Mutex<Vec<(u128, u64)>>>,
 }
@@ -48,6 +49,7 @@ impl Handle {
             store,
             forwarder,
             timeout: TIMEOUT,
+            has_detailed_errors: false,
             free_slots: Arc::default(),
         }
     }
@@ -74,6 +76,16 @@ impl Handle {
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
             timeout: timeout.min(SWEEP_INTERVAL),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a handle whose calls report a caller's mistakes as [`NotExecuted::AlreadyExists`] and
+    /// [`NotExecuted::Invalid`]. By default, they share [`NotExecuted::Failed`] with the faults of the program.
+    #[must_use]
+    pub fn with_detailed_errors(&self) -> Self {
+        Self {
+            has_detailed_errors: true,
             ..self.clone()
         }
     }
@@ -143,11 +155,11 @@ impl Handle {
         T: DeserializeOwned,
         E: DeserializeOwned,
     {
-        let json = json::encode(request).map_err(|why| invalid(&why).into_error())?;
+        let json = json::encode(request).map_err(|why| self.to_error(invalid(&why)))?;
         let reply = self
             .call_encoded(command.name, key, json)
             .await
-            .map_err(Failure::into_error)?;
+            .map_err(|failure| self.to_error(failure))?;
         let decoded = match reply.is_rejection {
             false => serde_json::from_slice(&reply.json).map(Ok),
             true => serde_json::from_slice(&reply.json).map(|own| Err(CommandError::Rejected(own))),
@@ -157,6 +169,18 @@ impl Handle {
                 "it ran, but this build cannot decode its result: {error}"
             ))
         })?
+    }
+
+    fn to_error<E>(&self, failure: Failure) -> CommandError<E> {
+        match failure {
+            // A program that does not know these causes would take them for temporary ones.
+            Failure::NotExecuted(NotExecuted::AlreadyExists | NotExecuted::Invalid, why)
+                if !self.has_detailed_errors =>
+            {
+                CommandError::NotExecuted(NotExecuted::Failed, why)
+            }
+            failure => failure.into_error(),
+        }
     }
 
     fn call_encoded<'a>(
@@ -287,5 +311,5 @@ impl fmt::Debug for Handle {
 }
 
 fn invalid(why: &str) -> Failure {
-    Failure::NotExecuted(NotExecuted::Failed, format!("the request is invalid: {why}"))
+    Failure::NotExecuted(NotExecuted::Invalid, format!("the request is invalid: {why}"))
 }

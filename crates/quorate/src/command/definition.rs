@@ -93,8 +93,13 @@ pub enum NotExecuted {
     KeyReused,
     /// The leader's build lacks the command, or cannot decode the whole request, as in a rolling upgrade.
     Unsupported,
-    /// The request or its key is invalid, or the handler panicked, exceeded a limit or passed on another [`StoreError`].
+    /// The handler panicked, exceeded its budget or passed on another [`StoreError`]. Without
+    /// [`Handle::with_detailed_errors`](crate::Handle::with_detailed_errors), this also stands for the next two.
     Failed,
+    /// The handler passed on [`StoreError::Exists`], as when it inserts a name that is taken.
+    AlreadyExists,
+    /// The request or its key is invalid, or the handler's reads or writes exceed a limit.
+    Invalid,
 }
 
 impl<E> From<StoreError> for CommandError<E> {
@@ -105,6 +110,8 @@ impl<E> From<StoreError> for CommandError<E> {
                 NotExecuted::Unavailable
             }
             StoreError::Overloaded | StoreError::Full(_) => NotExecuted::ResourceExhausted,
+            StoreError::Exists { .. } => NotExecuted::AlreadyExists,
+            StoreError::Invalid(_) => NotExecuted::Invalid,
             _ => NotExecuted::Failed,
         };
         Self::NotExecuted(cause, error.to_string())

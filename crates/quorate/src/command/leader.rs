@@ -52,8 +52,12 @@ where
                     (true, json::encode(&Failure::unless_rejected(error)?))
                 }
             };
-            let json =
-                encoded.map_err(|why| StoreError::Invalid(format!("the result cannot be encoded: {why}")))?;
+            let json = encoded.map_err(|why| {
+                Failure::NotExecuted(
+                    NotExecuted::Failed,
+                    format!("the result cannot be encoded: {why}"),
+                )
+            })?;
             Ok(Reply {
                 is_rejection,
                 json,

@@ -96,6 +96,9 @@ impl Failure {
             NotExecuted::KeyReused => Code::AlreadyExists,
             NotExecuted::Unsupported => Code::Unimplemented,
             NotExecuted::Failed => Code::Internal,
+            // Release 0.7.0 reads these two as `Failed`.
+            NotExecuted::AlreadyExists => Code::Aborted,
+            NotExecuted::Invalid => Code::InvalidArgument,
         };
         // The text can quote a key, and must fit into a header.
         Status::new(code, format!("{why:.1024}"))
@@ -112,6 +115,8 @@ impl Failure {
             (Code::Unavailable, _) => NotExecuted::Unavailable,
             (Code::ResourceExhausted, _) => NotExecuted::ResourceExhausted,
             (Code::AlreadyExists, _) => NotExecuted::KeyReused,
+            (Code::Aborted, _) => NotExecuted::AlreadyExists,
+            (Code::InvalidArgument, _) => NotExecuted::Invalid,
             _ => NotExecuted::Failed,
         };
         Self::NotExecuted(cause, why)

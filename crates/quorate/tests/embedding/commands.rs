@@ -105,6 +105,41 @@ async fn a_failed_command_writes_nothing_and_says_why() {
 }
 
 #[tokio::test]
+async fn a_mistake_of_the_caller_is_no_problem_of_the_program() {
+    const CREATE: Command<String, ()> = Command::new("create");
+    let cluster = Cluster::start(3, |_, builder| {
+        configure(builder).command(CREATE, |tx, name| Ok(tx.insert(NUMBERS, name, &0)?))
+    })
+    .await;
+    let (taken, too_long) = ("ann".to_owned(), "x".repeat(5_000));
+    let handles = [0, 1, 2].map(|number| cluster.at(number).handle().with_timeout(LONG));
+    handles[0].call(CREATE, &taken).await.unwrap();
+    for plain in &handles {
+        for (key, name, want) in [
+            (None, &taken, NotExecuted::AlreadyExists),
+            (Some("k"), &taken, NotExecuted::AlreadyExists),
+            (None, &too_long, NotExecuted::Invalid),
+            (Some(""), &taken, NotExecuted::Invalid),
+        ] {
+            for (handle, want) in [
+                (&plain.with_detailed_errors(), want),
+                (plain, NotExecuted::Failed),
+            ] {
+                assert_eq!(cause(handle.call_with_key(CREATE, key, name).await), Some(want));
+            }
+        }
+    }
+    let has_problem = || (0..3).any(|number| cluster.warnings(number).contains("a call of quorate.Commands"));
+    assert!(!has_problem());
+    let panicked = handles[0]
+        .with_detailed_errors()
+        .call(ADD, &Add { amount: 13 })
+        .await;
+    assert_eq!(cause(panicked), Some(NotExecuted::Failed));
+    assert!(has_problem());
+}
+
+#[tokio::test]
 async fn each_call_counts_once_across_a_failover_and_its_replica_reads_it() {
     let mut cluster = Cluster::start(3, |_, builder| configure(builder).client_port(false)).await;
     assert!(std::net::TcpStream::connect(&cluster.seeds[0]).is_err());
