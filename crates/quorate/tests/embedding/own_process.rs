@@ -1,13 +1,14 @@
-//! What protects a replica in a program with its own `main`: readiness, and table watches.
+//! What protects a replica in a program with its own `main`: readiness, table watches and the log.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use quorate::{Readiness, StoreError, Table, Txn};
+use futures_util::future::join_all;
+use quorate::{Command, Readiness, StoreError, Table, Txn};
 
 use crate::cluster::{Cluster, LONG, NUMBERS, put, soon, until};
 
@@ -71,4 +72,48 @@ async fn a_watch_sleeps_through_the_writes_and_the_compaction_of_other_tables() 
     store.txn(Txn::new().put(QUIET, "b", &1)).await.unwrap();
     assert_eq!(other.next().await.unwrap().len(), 1);
     assert_eq!(soon(next).await.unwrap().len(), 1);
+}
+
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<String>>);
+
+impl std::io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.lock().unwrap().push_str(&String::from_utf8_lossy(bytes));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_slow_command_is_logged_after_many_calls_that_only_waited() {
+    const THRESHOLD: Duration = Duration::from_millis(200);
+    const SLOW: Command<(), ()> = Command::new("slow");
+    const QUICK: Command<(), ()> = Command::new("quick");
+    // While there is only one subscriber, tracing turns a line off for good if another test's thread reaches it first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let log = Log::default();
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt().with_env_filter("quorate::slow=warn");
+    let _default = tracing::subscriber::set_default(subscriber.with_writer(move || writer.clone()).finish());
+    let cluster = Cluster::start(1, |_, builder| {
+        let builder = builder.own_threads(false).slow_request_threshold(THRESHOLD);
+        builder.command(QUICK, |_, ()| Ok(())).command(SLOW, |_, ()| {
+            std::thread::sleep(THRESHOLD);
+            Ok(())
+        })
+    })
+    .await;
+    let handle = cluster.at(0).handle().with_timeout(LONG);
+    for _ in 0..2 {
+        let commands = [SLOW].into_iter().chain([QUICK; 70]);
+        let results = join_all(commands.map(|command| handle.call(command, &()))).await;
+        assert!(results.iter().all(Result::is_ok));
+    }
+    let log = log.0.lock().unwrap();
+    assert_eq!(log.matches("Commands/slow").count(), 2, "{log}");
+    assert!(log.matches("Commands/quick").count() >= 50, "{log}");
 }

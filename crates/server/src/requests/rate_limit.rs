@@ -14,14 +14,16 @@ pub(super) enum Kind {
     MassDelete,
     Write,
     Slow,
+    /// A slow request that took the time in its own handler. Those that wait behind it must not hide it.
+    SlowHandler,
     Expiry,
     Worker,
     Health,
     Forwarding,
 }
 
-/// The message of each kind, and its most lines in one period. In the order of [`Kind`].
-const KINDS: [(&str, u64); 12] = [
+/// The name of each kind, and its most lines in one period. In the order of [`Kind`].
+const KINDS: [(&str, u64); 13] = [
     ("security change", 1_000),
     ("cluster operation", 1_000),
     ("failed change", 100),
@@ -30,6 +32,7 @@ const KINDS: [(&str, u64); 12] = [
     ("mass delete", 100),
     ("write", 10_000),
     ("slow request", 50),
+    ("slow request in its handler", 50),
     ("expiry", 1_000),
     ("disconnected worker", 100),
     ("health changed", 100),
@@ -38,7 +41,10 @@ const KINDS: [(&str, u64); 12] = [
 
 impl Kind {
     pub(super) fn message(self) -> &'static str {
-        KINDS[self as usize].0
+        match self {
+            Self::SlowHandler => Self::Slow.message(),
+            _ => KINDS[self as usize].0,
+        }
     }
 }
 

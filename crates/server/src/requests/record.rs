@@ -142,7 +142,7 @@ impl RequestRecord {
             .get(PREFIX_BYTES..)
             .filter(|_| is_uncompressed)
             .unwrap_or_default();
-        let slow = self.slowness(took).filter(|_| !state.is_long);
+        let slow = self.slowness(work).filter(|_| !state.is_long);
         for kind in [self.audit_kind(&state, message, code), slow]
             .into_iter()
             .flatten()
@@ -151,9 +151,14 @@ impl RequestRecord {
         }
     }
 
-    fn slowness(&self, took: Duration) -> Option<Kind> {
+    fn slowness(&self, work: Work) -> Option<Kind> {
         let threshold = self.log.settings.slow_from;
-        (took >= threshold && !threshold.is_zero()).then_some(Kind::Slow)
+        let kind = if work.ran >= threshold {
+            Kind::SlowHandler
+        } else {
+            Kind::Slow
+        };
+        (work.took >= threshold && !threshold.is_zero()).then_some(kind)
     }
 
     fn audit_kind(&self, state: &State, message: &[u8], code: Code) -> Option<Kind> {
@@ -218,7 +223,7 @@ impl RequestRecord {
             };
         }
         match kind {
-            Kind::Slow => line!(warn, SLOW),
+            Kind::Slow | Kind::SlowHandler => line!(warn, SLOW),
             _ => line!(info, AUDIT),
         }
     }
@@ -281,7 +286,7 @@ impl Record for RequestRecord {
                 };
                 let head = &message[..message.len().min(HEAD_BYTES_MAX)];
                 let audited = self.log.settings.audits_writes.then_some(Kind::Write);
-                for kind in [audited, self.slowness(took)].into_iter().flatten() {
+                for kind in [audited, self.slowness(work)].into_iter().flatten() {
                     self.write_line(kind, &state, || self.describe(head), work, code);
                 }
             }
