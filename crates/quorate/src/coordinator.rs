@@ -90,6 +90,14 @@ impl Coordinator {
         &self.0.context.store.replica
     }
 
+    /// Sends the clients of the program's own server to other replicas: [`Handle::readiness`](crate::Handle::readiness)
+    /// fails from now on, and so do the watches that [require a leader](crate::TableWatch::require_leader).
+    ///
+    /// Commands and reads still work. Let the server finish its requests, and then call [`Self::shutdown`].
+    pub fn begin_shutdown(&self) {
+        self.0.context.store.draining.cancel();
+    }
+
     /// Shuts down gracefully.
     ///
     /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains

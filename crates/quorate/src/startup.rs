@@ -243,6 +243,7 @@ impl StartOptions {
                 leader_term: None,
                 replica: replica.clone(),
                 stopped: lifecycle.stopping.clone(),
+                draining: lifecycle.stopping.child_token(),
                 health,
                 quiet_tables: Arc::new(QuietTables::new()),
             };

@@ -7,6 +7,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use quorate::{CommandError, Handle, NotExecuted, Readiness};
 
+use crate::feed::feed;
 use crate::sales::{BUY, Order, SOLD, SoldOut, Ticket};
 
 type Failure = (StatusCode, String);
@@ -14,6 +15,7 @@ type Failure = (StatusCode, String);
 pub fn router(handle: Handle) -> Router {
     Router::new()
         .route("/tickets/{event}", get(sold).post(buy))
+        .route("/feed", get(feed))
         .route("/ready", get(ready))
         .with_state(handle)
 }

@@ -2,6 +2,7 @@
 
 mod api;
 mod demo;
+mod feed;
 mod sales;
 
 use std::time::Duration;
@@ -10,8 +11,13 @@ use clap::{Args, Parser};
 use quorate::{NonBlockingStderr, ServeArgs, TaskError};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 quorate::use_allocator!();
+
+/// A client that has stopped sending or reading holds up a stop for this long. It is the timeout of a command.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Parser)]
 enum Command {
@@ -56,11 +62,20 @@ async fn serve(flags: Flags) -> Result<(), TaskError> {
     let builder = builder.command_key_retention(Duration::from_secs(flags.repeat_seconds));
     let coordinator = builder.start().await?;
 
+    let (stop, stopped) = oneshot::channel();
     let server = axum::serve(listener, api::router(coordinator.handle().with_detailed_errors()));
+    let server = server.with_graceful_shutdown(async { _ = stopped.await });
+    let server = tokio::spawn(server.into_future());
     tokio::select! {
-        served = server.with_graceful_shutdown(async move { _ = sigterm.recv().await }) => served?,
+        _ = sigterm.recv() => {}
         // The other replicas take over once this process has ended.
         fault = coordinator.fault() => return Err(fault.into()),
+    }
+    // This ends the feeds, for which the server would wait for ever.
+    coordinator.begin_shutdown();
+    _ = stop.send(());
+    if timeout(STOP_TIMEOUT, server).await.is_err() {
+        tracing::warn!("stopping although some requests have not ended");
     }
     coordinator.shutdown().await;
     Ok(())

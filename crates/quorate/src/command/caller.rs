@@ -63,7 +63,7 @@ impl Handle {
     /// Returns whether this replica should get requests now, or why not. It never waits.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
-        if self.store.stopped.is_cancelled() && self.store.replica.fault().borrow().is_none() {
+        if self.store.draining.is_cancelled() && self.store.replica.fault().borrow().is_none() {
             return Readiness::NotReady {
                 why: "stopping".to_owned(),
             };

@@ -28,6 +28,8 @@ pub struct KeyStore {
     pub(crate) replica: Replica,
     /// Cancelled when the replica stops.
     pub(crate) stopped: CancellationToken,
+    /// Cancelled when the program is about to stop the replica, or when it stops.
+    pub(crate) draining: CancellationToken,
     pub(crate) health: Arc<Health>,
     pub(crate) quiet_tables: Arc<QuietTables>,
     /// Set in the store of a leader's guard, whose writes stop with the other leader code.

@@ -79,6 +79,8 @@ impl KeyStore {
 impl<T> TableWatch<T> {
     /// Makes [`Self::next`] fail with [`StoreError::Unavailable`] while this replica is cut off from the leader, so that
     /// a client can resume at another replica. By default, a watch waits through an outage. A failover does not count.
+    ///
+    /// It fails in the same way after [`Coordinator::begin_shutdown`](crate::Coordinator::begin_shutdown).
     #[must_use]
     pub fn require_leader(mut self) -> Self {
         self.requires_leader = true;
@@ -88,8 +90,13 @@ impl<T> TableWatch<T> {
     /// Waits for the changes of one or more whole transactions. Cancel-safe.
     pub async fn next(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
         let (mut contact, requires_leader) = (self.store.replica.contact(), self.requires_leader);
+        let draining = self.store.draining.clone();
         tokio::select! {
             biased;
+            // This comes first, because a busy table always has changes.
+            () = draining.cancelled(), if requires_leader => {
+                Err(StoreError::Unavailable("this replica is stopping; watch at another one".to_owned()))
+            }
             changes = self.next_changes() => changes,
             Ok(_) = contact.wait_for(|state| state.is_cut_off()), if requires_leader => {
                 Err(StoreError::Unavailable("this replica has no leader; watch at another one".to_owned()))

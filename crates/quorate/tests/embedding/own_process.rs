@@ -44,6 +44,25 @@ async fn only_a_watch_that_requires_a_leader_fails_without_one() {
     assert!(store.watch(NUMBERS, revision).next().now_or_never().is_none());
 }
 
+#[tokio::test]
+async fn the_beginning_of_a_shutdown_ends_feeds_and_lets_calls_finish() {
+    const PUT: Command<u64, ()> = Command::new("put");
+    let cluster = Cluster::start(1, |_, builder| {
+        builder.command(PUT, |tx, value| Ok(tx.insert(NUMBERS, "a", value)?))
+    })
+    .await;
+    let handle = cluster.at(0).handle().with_timeout(LONG);
+    let feed = || handle.store().watch(NUMBERS, 0).require_leader();
+    let mut waiting = feed();
+    let (ended, ()) = tokio::join!(biased; soon(waiting.next()), async { cluster.at(0).begin_shutdown() });
+    assert!(matches!(ended, Err(StoreError::Unavailable(_))));
+    assert!(matches!(handle.readiness(), Readiness::NotReady { why } if why == "stopping"));
+
+    handle.call(PUT, &1).await.unwrap();
+    assert!(matches!(feed().next().await, Err(StoreError::Unavailable(_))));
+    assert_eq!(handle.store().watch(NUMBERS, 0).next().await.unwrap().len(), 1);
+}
+
 #[derive(Default)]
 struct Wakeups(AtomicUsize);
 
