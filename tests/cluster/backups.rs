@@ -20,7 +20,7 @@ use quorate_local::ClusterConfig;
 use serde_json::Value;
 
 use crate::directories::create_sample_state;
-use crate::disaster::{kill_all, path_text, replica_list, restore, run_for_json};
+use crate::disaster::{kill_all, path_text, replica_list, restore_with, run_for_json};
 use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection, test_dir};
 use crate::{pool_and_table, pool_state};
 
@@ -125,7 +125,8 @@ async fn check_backup_of_version(version: &str) {
     kill_all(&cluster).await;
     let replicas = replica_list(cluster.processes());
     for process in cluster.processes() {
-        let restored = restore(&backup, process, &replicas);
+        // The later backups have a table, whose history a restore would otherwise compact.
+        let restored = restore_with(&backup, process, &replicas, &["--keep-history"]);
         assert_eq!(restored["content_digest"], recorded["content_digest"]);
         process.start().unwrap();
     }

@@ -71,11 +71,23 @@ pub(crate) fn replica_list(processes: &[Process]) -> String {
 
 /// Replaces a stopped replica's data with a backup, and returns the command's output.
 pub(crate) fn restore(backup: &Path, process: &Process, replicas: &str) -> Value {
+    restore_with(backup, process, replicas, &[])
+}
+
+pub(crate) fn restore_with(backup: &Path, process: &Process, replicas: &str, flags: &[&str]) -> Value {
     let data_dir = process.data_dir();
     fs::remove_dir_all(&data_dir).unwrap();
     let command = ["snapshot", "restore", path_text(backup)];
     let identity = ["--name", process.name(), "--replicas", replicas];
-    run_for_json(&[&command[..], &["--data-dir", path_text(&data_dir)], &identity].concat())
+    run_for_json(
+        &[
+            &command[..],
+            &["--data-dir", path_text(&data_dir)],
+            &identity,
+            flags,
+        ]
+        .concat(),
+    )
 }
 
 pub(crate) async fn create_database(client: &Client, name: &str) {

@@ -216,6 +216,8 @@ async fn restore(request: prepare::Restore) -> Result<(), Error> {
         token: Some(request.token),
         bump_revision: request.bump_revision,
         target_revision: request.target_revision,
+        // The chart's `bumpRevision` decides.
+        keep_history: true,
         skip_hash_check: false,
         output: Format::Table,
     };

@@ -63,6 +63,7 @@ mod listen;
 mod program;
 mod queue;
 mod quiet_log;
+mod restore;
 mod service;
 mod startup;
 mod store;
@@ -104,15 +105,15 @@ pub use testing::coordinator::TestCoordinator;
 pub mod unstable {
     pub use crate::program::run::to_failure;
     pub use crate::program::serve::{read_settings, run_replica, serve};
+    pub use crate::restore::default_bump;
     pub use crate::testing::pipes::PipeNetwork;
 }
 
 /// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
 pub mod backup {
+    pub use crate::restore::restore;
     pub use quorate_machine::Counts;
-    pub use quorate_replica::{
-        Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect, restore,
-    };
+    pub use quorate_replica::{Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect};
     pub use quorate_store::data_directory_around;
 }
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate::backup::{LoadedBackup, inspect};
+use quorate::unstable::default_bump;
 use quorate::{Coordinator, MemberName};
 use quorate_import::is_etcd_file;
 
@@ -60,6 +61,9 @@ Example, on each of three hosts with its own --name and the same file and list:
     --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3
 Then run `quorate serve` on each with the same list. For members that start with etcd's flags, give etcdutl's
 --initial-cluster instead of --replicas.
+
+A backup with the tables of an embedding program gets a raised revision and no history, so that a client that resumes
+a watch reads the rows again. The revision follows from the file, the list and --token.
 
 Restore each directory only once. If a replica loses its directory after the new cluster has run, do not restore that
 replica alone: it would lack writes that it acknowledged. Restore the whole cluster again, with another --token.")]
@@ -124,6 +128,8 @@ pub(crate) struct RestoreOptions {
     pub(crate) bump_revision: Option<u64>,
     /// If this is above the backup's revision, bump to exactly this revision and ignore `bump_revision`.
     pub(crate) target_revision: Option<u64>,
+    /// Do not bump the revision of a backup with tables unless one of the two above says so.
+    pub(crate) keep_history: bool,
     pub(crate) skip_hash_check: bool,
     pub(crate) output: Format,
 }
@@ -160,6 +166,9 @@ struct RestoreArguments {
     /// Compact at the bumped revision, so that watchers read the keys again instead of missing writes
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
+    /// Keep the revision and the history of a backup that has tables. A client that resumes a watch can then miss writes
+    #[arg(long, conflicts_with = "bump_revision")]
+    keep_history: bool,
     /// Accept an etcd database without a valid checksum, such as a stopped member's member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
@@ -195,6 +204,7 @@ impl RestoreArguments {
             token: self.token,
             bump_revision: self.bump_revision,
             target_revision: None,
+            keep_history: self.keep_history,
             skip_hash_check: self.skip_hash_check,
             output: self.output,
         })
@@ -271,7 +281,16 @@ pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
     };
     let revision = backup.image().kv_revision().0;
     let target = arguments.target_revision.filter(|target| *target > revision);
-    if let Some(amount) = target.map(|target| target - revision).or(arguments.bump_revision) {
+    let mut bump = target.map(|target| target - revision).or(arguments.bump_revision);
+    if bump.is_none() && !is_import && !arguments.keep_history {
+        bump = default_bump(&backup, &members, &token).inspect(|_| {
+            print_note(
+                "the backup has tables, so the revision is raised and the history is compacted; if this file has \
+                 been restored before, use a new --token on every host, or watchers can miss the restore",
+            );
+        });
+    }
+    if let Some(amount) = bump {
         let too_large = || Failure::Usage(format!("--bump-revision: {amount} is too large; try 1000000000"));
         backup = backup.with_bumped_revisions(amount).ok_or_else(too_large)?;
     }

@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use quorate_api::etcdserverpb::{PutRequest, kv_client::KvClient};
 use serde_json::Value;
+use tonic::transport::Endpoint;
 
 use crate::test_cluster::{TestCluster, file_names, quorate, run, run_quorate};
 
@@ -186,6 +188,58 @@ async fn a_dash_is_standard_input_or_output() {
     run(save).assert_failed(1, &["a backup into a closed pipe"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_backup_with_tables_gets_a_raised_revision_which_all_hosts_share() {
+    let cluster = TestCluster::start(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (backup, data) = (directory.path().join("backup"), directory.path().join("data"));
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.local.seeds()[0])).unwrap();
+    let put_and_save = async |key: &'static str| {
+        let request = PutRequest {
+            key: key.into(),
+            ..Default::default()
+        };
+        let response = KvClient::new(endpoint.connect_lazy()).put(request).await.unwrap();
+        cluster.succeeds(&["snapshot", "save", text(&backup), "--force"]);
+        response.into_inner().header.unwrap().revision
+    };
+    let restored = |name, list, flags: &[&str]| {
+        let output = run_quorate(
+            &[
+                &restore(text(&backup), text(&data), name, list),
+                flags,
+                &["-o", "json"],
+            ]
+            .concat(),
+        );
+        assert_eq!(output.code, Some(0), "{output:?}");
+        fs::remove_dir_all(&data).unwrap();
+        let view: Value = serde_json::from_str(&output.out).unwrap();
+        (
+            view["etcd_revision"].as_i64().unwrap(),
+            view["cluster_id"].clone(),
+        )
+    };
+
+    let revision = put_and_save("/tables-of-another-kind/a").await;
+    assert_eq!(restored("a", REPLICAS, &[]).0, revision);
+
+    let revision = put_and_save("/tables/jobs/a").await;
+    let first = restored("a", REPLICAS, &[]);
+    assert!(
+        (revision + 1_000_000_000..1 << 53).contains(&first.0),
+        "{first:?}"
+    );
+    let reversed = Vec::from_iter(REPLICAS.rsplit(',')).join(",");
+    assert_eq!(restored("b", &reversed, &[]), first);
+    assert_ne!(restored("a", REPLICAS, &["--token=again"]).0, first.0);
+    assert_eq!(restored("a", REPLICAS, &["--keep-history"]).0, revision);
+    assert_eq!(
+        restored("a", REPLICAS, &["--bump-revision=5", "--mark-compacted"]).0,
+        revision + 5
+    );
+}
+
 fn restore<'a>(file: &'a str, data_dir: &'a str, name: &'a str, list: &'a str) -> [&'a str; 9] {
     [
         "snapshot",
@@ -347,6 +401,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
     for flags in [
         &["--bump-revision", "1000"][..],
         &["--mark-compacted"],
+        &["--bump-revision", "1000", "--mark-compacted", "--keep-history"],
         &["--bump-revision", "0", "--mark-compacted"],
         &["--bump-revision", "9223372036854775807", "--mark-compacted"],
     ] {

@@ -1,17 +1,23 @@
 //! Follows the changes of a table. A watch reads the store's history, so a slow one delays nothing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_state::ChangeSet;
 use quorate_types::Revision;
+use tokio::time::sleep;
 
 use super::error::StoreError;
 use super::handle::KeyStore;
 use super::quiet_tables::{QuietSpan, QuietTable};
+use super::snapshot::Snapshot;
 use super::table::{Row, Table};
 use crate::health::problem::{Kind, Problem};
 
 const PAGE_REVISIONS: usize = 256;
+/// A watch may wait for a revision this far in the future. A later one is from before a restore.
+const FUTURE_REVISIONS_MAX: u64 = 1_000_000;
+const READ_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A change of one row. A value that does not have the table's type is `None` here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +52,9 @@ pub struct TableWatch<T> {
 
 impl KeyStore {
     /// Watches the changes of `table` after `revision`, which is usually that of a [`Snapshot`](crate::Snapshot).
+    ///
+    /// The watch fails with [`StoreError::Compacted`] if that revision is older than the history. It also does if the
+    /// revision is over a million ahead of the cluster's, as one from before a restore can be.
     #[must_use]
     pub fn watch<T>(&self, table: Table<T>, revision: u64) -> TableWatch<T> {
         // Revision 1 is the empty store.
@@ -80,7 +89,8 @@ impl<T> TableWatch<T> {
     /// Makes [`Self::next`] fail with [`StoreError::Unavailable`] while this replica is cut off from the leader, so that
     /// a client can resume at another replica. By default, a watch waits through an outage. A failover does not count.
     ///
-    /// It fails in the same way after [`Coordinator::begin_shutdown`](crate::Coordinator::begin_shutdown).
+    /// It fails in the same way after [`Coordinator::begin_shutdown`](crate::Coordinator::begin_shutdown). A position
+    /// beyond the cluster's next revision fails with [`StoreError::Compacted`], because that client has seen lost writes.
     #[must_use]
     pub fn require_leader(mut self) -> Self {
         self.requires_leader = true;
@@ -119,7 +129,28 @@ impl<T> TableWatch<T> {
         }
     }
 
+    /// Fails if the position is from a history that a restore or a recovery has discarded.
+    async fn check_position(&self) -> Result<(), StoreError> {
+        let allowed = if self.requires_leader {
+            1
+        } else {
+            FUTURE_REVISIONS_MAX
+        };
+        let least = self.revision.saturating_sub(allowed);
+        let is_reached = |snapshot: Snapshot| snapshot.revision() >= least;
+        // This replica may only be behind, so the leader decides.
+        while least > 0 && !self.store.read_local().is_ok_and(is_reached) {
+            match self.store.stopped.run_until_cancelled(self.store.read()).await {
+                Some(Ok(current)) => return is_reached(current).then_some(()).ok_or(StoreError::Compacted),
+                Some(Err(_)) => sleep(READ_RETRY_INTERVAL).await,
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
     async fn next_changes(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
+        self.check_position().await?;
         loop {
             self.skip_quiet_span().await;
             let page = self.store.changes_after(self.revision).await?;

@@ -1,9 +1,13 @@
-//! The counters of a restored cluster.
+//! The counters and the watches of a restored cluster.
 
-use quorate::MemberConfig;
+use std::path::Path;
+
+use futures_util::FutureExt;
+use quorate::backup::LoadedBackup;
+use quorate::{MemberConfig, StoreError};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, LONG};
+use crate::cluster::{Cluster, LONG, NUMBERS, put, soon};
 
 /// Takes an id in each way, a timestamp and the token.
 #[allow(deprecated)]
@@ -63,4 +67,96 @@ async fn ids_and_timestamps_rise_across_two_restores_of_one_backup() {
         );
         before = after;
     }
+}
+
+async fn save(cluster: &Cluster, file: &Path) {
+    let (mut download, mut bytes) = (cluster.client.snapshots().save().await.unwrap(), Vec::new());
+    while let Some(chunk) = download.chunk().await.unwrap() {
+        bytes.extend(chunk);
+    }
+    std::fs::write(file, bytes).unwrap();
+}
+
+/// Returns the last revision.
+async fn write(cluster: &Cluster, count: u64) -> u64 {
+    let mut revision = 0;
+    for value in 0..count {
+        revision = cluster.at(0).store().txn(put("a", value)).await.unwrap();
+    }
+    revision
+}
+
+#[tokio::test]
+async fn a_watch_from_before_any_restore_fails_also_after_more_new_writes_than_were_lost() {
+    let mut cluster = Cluster::start(1, |_, builder| builder).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (path, members) = (
+        |name: &str| directory.path().join(name),
+        [cluster.at(0).member_config().clone()],
+    );
+    for file in ["older", "newer"] {
+        write(&cluster, 1).await;
+        save(&cluster, &path(file)).await;
+    }
+    let mut positions = vec![write(&cluster, 2).await];
+    for (file, token) in [
+        ("newer", ""),
+        ("of-restored", ""),
+        ("newer", "again"),
+        ("older", ""),
+    ] {
+        let data = path(&format!("data-{file}-{token}"));
+        quorate::backup::restore(&path(file), &data, &members[0].name, &members, token)
+            .await
+            .unwrap();
+        cluster.restart_with(0, |builder| builder.data_dir(data)).await;
+        let seeds = quorate_client::Client::builder(cluster.seeds.clone());
+        cluster.client = seeds.deadline(LONG).connect().unwrap();
+        save(&cluster, &path("of-restored")).await;
+
+        let (store, latest) = (
+            cluster.at(0).store(),
+            write(&cluster, 3 * positions.len() as u64).await,
+        );
+        for position in &positions {
+            let resumed = soon(store.watch(NUMBERS, *position).next()).await;
+            assert_eq!(
+                resumed,
+                Err(StoreError::Compacted),
+                "{file} {token}: {position} at {latest}"
+            );
+        }
+        assert_eq!(store.watch(NUMBERS, latest - 1).next().await.unwrap().len(), 1);
+        positions.push(latest);
+    }
+
+    let (backup, data) = (LoadedBackup::read(&path("newer")).unwrap(), path("with-history"));
+    Box::pin(backup.restore(&data, &members[0].name, &members, "kept"))
+        .await
+        .unwrap();
+    cluster.restart_with(0, |builder| builder.data_dir(data)).await;
+    let store = cluster.at(0).store();
+    assert_eq!(store.watch(NUMBERS, 0).next().await.unwrap().len(), 2);
+    for position in positions {
+        let mut feed = store.watch(NUMBERS, position).require_leader();
+        assert_eq!(soon(feed.next()).await, Err(StoreError::Compacted));
+    }
+}
+
+#[tokio::test]
+async fn a_watch_may_start_ahead_of_its_replica_or_a_little_ahead_of_the_cluster() {
+    let mut cluster = Cluster::start(3, |_, builder| builder).await;
+    cluster.stop(2).await;
+    let revision = write(&cluster, 5).await;
+    cluster.running[2] = Some(cluster.builders[2].clone().start().await.unwrap());
+    let store = cluster.at(2).store();
+    let mut resumed = store.watch(NUMBERS, revision).require_leader();
+    let mut early = store.watch(NUMBERS, revision + 3);
+    assert!(resumed.next().now_or_never().is_none());
+    let (resumed, early, _) = tokio::join!(soon(resumed.next()), soon(early.next()), write(&cluster, 4));
+    for (changes, want) in [(resumed, revision + 1), (early, revision + 4)] {
+        assert_eq!(changes.unwrap()[0].new.as_ref().unwrap().revision, want);
+    }
+    let beyond_all = soon(store.watch(NUMBERS, u64::MAX).next()).await;
+    assert_eq!(beyond_all, Err(StoreError::Compacted));
 }
