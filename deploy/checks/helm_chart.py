@@ -38,6 +38,10 @@ FEATURES = {
         "--set=extraVolumes[0].name=a,extraVolumes[0].secret.secretName=a",
         "--set=extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/var/lib/quorate-files",
     ],
+    "a program's ports": [
+        "--set=extraPorts[0].name=api,extraPorts[0].port=8080,extraPorts[0].servicePort=80",
+        "--set=extraPorts[1].name=on,extraPorts[1].port=8081,programService.type=NodePort,programService.annotations.a=b",
+    ],
     "placement and policy": [
         "--set=placement.nodeSelector.a=b,placement.tolerations[0].operator=Exists,placement.priorityClassName=a",
         "--set=image.pullSecrets[0]=a,storage.className=a,podAnnotations.a=b,reconciler.continuous=true",
@@ -50,6 +54,13 @@ REJECTED = {
     "replicas=4": "replicas",
     "replica=5": "replica",
     "command=scheduler": "command",
+    "args=serve": "args",
+    "extraPorts[0].name=api": "port",
+    "extraPorts[0].name=API,extraPorts[0].port=80": "name",
+    "extraPorts[0].name=http,extraPorts[0].port=80": "the name http is taken",
+    "extraPorts[0].name=api,extraPorts[0].port=2380": "the port 2380 is taken",
+    "extraPorts[0].name=a,extraPorts[0].port=80,extraPorts[1].name=b,extraPorts[1].port=81,extraPorts[1].servicePort=80": "servicePort 80",
+    "networkPolicy.privateClientPort=true,networkPolicy.enabled=false": "needs networkPolicy.enabled",
     "extraEnv.A=b": "extraEnv",
     "extraEnv[0].name=A,extraEnv[0].value=1": "string",
     "extraEnv[0].name=QUORATE_DATA_DIR": "set by the chart",
@@ -225,6 +236,48 @@ def own_variables_and_files() -> Iterator[str]:
             yield f"with {values}, extra variables and volumes must reach the replicas' container, and nothing else"
 
 
+def own_arguments() -> Iterator[str]:
+    """`null` unsets the value, as an upgrade with --reuse-values does."""
+    tls = ["--tls-cert=/etc/quorate/tls/tls.crt", "--tls-key=/etc/quorate/tls/tls.key"]
+    for value, arguments in {"null": ["serve"], "[]": [], '["--listen=:80"]': ["--listen=:80"]}.items():
+        for values, appended in (([], []), (FEATURES["restore, TLS and auth"], tls)):
+            expected = render(values)
+            stateful_set(expected)["template"]["spec"]["containers"][0]["args"] = arguments + appended
+            if render([*values, f"--set-json=args={value}"]) != expected:
+                yield f"with {values}, args={value} must change the replicas' arguments, and nothing else"
+
+
+def admitted(objects: list[Object]) -> dict[int, list[str] | None]:
+    """For each port that the network policy opens, the names of the pods that may reach it; None for everyone."""
+    (container,) = stateful_set(objects)["template"]["spec"]["containers"]
+    numbers = {port["name"]: port["containerPort"] for port in container["ports"]}
+    rules = next(each["spec"]["ingress"] for each in objects if each["kind"] == "NetworkPolicy")
+    return {
+        numbers[port["port"]]: [next(iter(peer["podSelector"]["matchLabels"].values())) for peer in rule.get("from", [])] or None
+        for rule in rules
+        for port in rule["ports"]
+    }
+
+
+def own_ports() -> Iterator[str]:
+    values = FEATURES["a program's ports"]
+    default = {2379: None, 2380: ["quorate"], 2382: ["quorate"], 9091: None, 8080: None, 8081: None}
+    private, label = "networkPolicy.privateClientPort=true", "[0].podSelector.matchLabels.app"
+    cases: dict[str, dict[int, list[str]]] = {
+        "programService=null": {},
+        private: {2379: ["quorate", "quorate-tools"]},
+        f"{private},networkPolicy.clientsFrom{label}=admin": {2379: ["admin", "quorate", "quorate-tools"]},
+        f"networkPolicy.programFrom{label}=ingress": {8080: ["ingress"], 8081: ["ingress"]},
+    }
+    for setting, changes in cases.items():
+        if (found := admitted(render([*values, f"--set={setting}"]))) != default | changes:
+            yield f"with {setting}, the network policy admits {found}"
+    services = [each["spec"] for each in render(values) if each["metadata"]["name"] == "quorate-program"]
+    ports = [{"name": "api", "port": 80, "targetPort": "api"}, {"name": "on", "port": 8081, "targetPort": "on"}]
+    if [(service["type"], service["ports"]) for service in services] != [("NodePort", ports)]:
+        yield f"the program's Service is {services}"
+
+
 CHECKS = {
     "the chart passes helm lint": lint,
     f"the chart rejects {len(REJECTED)} bad values": bad_values,
@@ -239,6 +292,8 @@ CHECKS = {
     "a rollback starts no restore": rollback_hooks,
     "only the replicas run a user's command": own_command,
     "only the replicas get a user's variables and files": own_variables_and_files,
+    "only the replicas get a user's arguments": own_arguments,
+    "a program's ports have a Service, and the policy opens no other port": own_ports,
 }
 
 

@@ -10,9 +10,18 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# A program of the image that embeds Quorate, such as [scheduler]. The replicas run it with `serve` and that command's flags.
+# A program of the image that embeds Quorate, such as [scheduler]. It must take the flags of `quorate serve`.
 # All other containers run the image's entry point, which must stay `quorate`.
 command: []
+# That program's arguments. With TLS, the chart appends --tls-cert and --tls-key.
+args: [serve]
+
+# That program's own ports, such as [{name: api, port: 8080}]. The Service NAME-program leads to them, on the same
+# numbers unless an entry has a servicePort.
+extraPorts: []
+programService:
+  type: ClusterIP
+  annotations: {}
 
 # Variables and files for that program, in Kubernetes' own forms. Only the replicas' container gets them.
 extraEnv: []
@@ -92,6 +101,10 @@ networkPolicy:
   # Who may reach ports 2379 and 9091, as the `from` of an ingress rule. Empty for everyone.
   clientsFrom: []
   monitoringFrom: []
+  # The same for extraPorts.
+  programFrom: []
+  # Even if clientsFrom is empty, only the chart's own pods may reach port 2379.
+  privateClientPort: false
 
 disruptionBudget:
   enabled: true

@@ -18,13 +18,16 @@ spec:
       ports:
         - port: peers
         - port: liveness
-    {{- if or .Values.networkPolicy.clientsFrom .Values.networkPolicy.monitoringFrom }}
+    {{- $isPrivate := .Values.networkPolicy.privateClientPort }}
+    {{- if or .Values.networkPolicy.clientsFrom .Values.networkPolicy.monitoringFrom $isPrivate }}
     {{- range $port, $from := dict "clients" .Values.networkPolicy.clientsFrom "http" .Values.networkPolicy.monitoringFrom }}
     - ports:
         - port: {{ $port }}
-      {{- with $from }}
+      {{- if or $from (and $isPrivate (eq $port "clients")) }}
       from:
+        {{- with $from }}
         {{- toYaml . | nindent 8 }}
+        {{- end }}
         {{- range list "quorate.selector" "quorate.toolLabels" }}
         - podSelector:
             matchLabels:
@@ -36,5 +39,15 @@ spec:
     - ports:
         - port: clients
         - port: http
+    {{- end }}
+    {{- with .Values.extraPorts }}
+    - ports:
+        {{- range . }}
+        - port: {{ .name | quote }}
+        {{- end }}
+      {{- with $.Values.networkPolicy.programFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     {{- end }}
 {{- end }}

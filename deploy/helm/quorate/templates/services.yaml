@@ -44,3 +44,24 @@ spec:
   ports:
     - {name: clients, port: 2379, targetPort: clients{{ $protocol }}}
 {{- end }}
+{{- with .Values.extraPorts }}
+{{- $service := $.Values.programService | default dict }}
+---
+# The embedding program's own ports, on all ready replicas.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "quorate.metadata" (list $ "-program") | nindent 2 }}
+  {{- with $service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $service.type | default "ClusterIP" }}
+  selector:
+    {{- include "quorate.selector" $ | nindent 4 }}
+  ports:
+    {{- range . }}
+    - {name: {{ .name | quote }}, port: {{ .servicePort | default .port }}, targetPort: {{ .name | quote }}}
+    {{- end }}
+{{- end }}

@@ -3,6 +3,9 @@
 {{- $rebuild := include "quorate.rebuildKey" . }}
 {{- /* `helm upgrade --reuse-values` from 0.6.0 leaves the value unset. */}}
 {{- $stopDelay := hasKey .Values "stopDelaySeconds" | ternary .Values.stopDelaySeconds 15 | int }}
+{{- /* `helm upgrade --reuse-values` from 0.7.0 leaves the value unset. */}}
+{{- $args := hasKey .Values "args" | ternary .Values.args (list "serve") }}
+{{- if $tls }}{{ $args = concat $args (list "--tls-cert=/etc/quorate/tls/tls.crt" "--tls-key=/etc/quorate/tls/tls.key") }}{{ end }}
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9091" "prometheus.io/path" "/metrics" }}
 {{- $annotations = mergeOverwrite $annotations .Values.podAnnotations }}
 {{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild" $rebuild }}{{ end }}
@@ -100,11 +103,7 @@ spec:
             {{- toYaml . | nindent 12 }}
           {{- end }}
           args:
-            - serve
-            {{- if $tls }}
-            - --tls-cert=/etc/quorate/tls/tls.crt
-            - --tls-key=/etc/quorate/tls/tls.key
-            {{- end }}
+            {{- toYaml $args | nindent 12 }}
           env:
             {{- include "quorate.replicaEnv" . | nindent 12 }}
             # How many pods form the cluster. Later ones join it.
@@ -156,6 +155,9 @@ spec:
             - {name: peers, containerPort: 2380}
             - {name: liveness, containerPort: 2382}
             - {name: http, containerPort: 9091}
+            {{- range .Values.extraPorts }}
+            - {name: {{ .name | quote }}, containerPort: {{ .port }}}
+            {{- end }}
           {{- if $stopDelay }}
           # The replica keeps serving while Services, DNS and clients catch up. Kubernetes 1.29 has no `sleep` action by default.
           lifecycle:

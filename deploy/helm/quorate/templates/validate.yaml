@@ -76,3 +76,16 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- fail (printf "extraVolumeMounts: %s would hide the replica's own files" .mountPath) }}
 {{- end }}
 {{- end }}
+{{- /* A second name for one of the replica's ports would open it to everyone. */}}
+{{- $taken := list "name clients" "name peers" "name liveness" "name http" "port 2379" "port 2380" "port 2382" "port 9091" }}
+{{- range .Values.extraPorts }}
+{{- range list (print "name " .name) (print "port " (int .port)) (print "servicePort " (.servicePort | default .port | int)) }}
+{{- if has . $taken }}
+{{- fail (printf "extraPorts: the %s is taken" .) }}
+{{- end }}
+{{- $taken = append $taken . }}
+{{- end }}
+{{- end }}
+{{- if and .Values.networkPolicy.privateClientPort (not .Values.networkPolicy.enabled) }}
+{{- fail "networkPolicy.privateClientPort needs networkPolicy.enabled" }}
+{{- end }}
