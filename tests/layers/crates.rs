@@ -141,6 +141,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     ),
     ("quorate-bench-commands", &["quorate", "quorate-local"]),
     ("tickets", &["quorate"]),
+    ("tickets-second", &["quorate"]),
     ("scheduler", &["quorate", "quorate-client"]),
     (
         "quorate",
@@ -232,6 +233,7 @@ const RESTRICTED_DEPS: &[(&str, &[&str])] = &[
             "quorate-process",
             "scheduler",
             "tickets",
+            "tickets-second",
             "quorate-cli",
             "quorate-bench-etcd",
         ],
