@@ -65,7 +65,7 @@ class Panel:
 
 def matching(file: str, **fields: object) -> list[Record]:
     """Returns the records of a JSON Lines file that have these fields. There is at least one."""
-    records: list[Record] = [json.loads(line) for line in (BENCHES / file).read_text().splitlines()]
+    records: list[Record] = [json.loads(line) for line in (BENCHES / "results" / file).read_text().splitlines()]
     found = [record for record in records if all(record.get(name) == value for name, value in fields.items())]
     return found or sys.exit(f"benches/{file} has no record with {fields}")
 

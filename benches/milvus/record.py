@@ -1,4 +1,4 @@
-"""Moves the rounds of a run into benches/milvus.json, and prints them as tables for docs/benchmarks.md."""
+"""Moves the rounds of a run into benches/results/milvus.json, and prints them as tables for docs/benchmarks.md."""
 
 import argparse
 import json
@@ -6,7 +6,7 @@ import statistics
 from pathlib import Path
 from typing import Any
 
-RECORDS = Path(__file__).parents[1] / "milvus.json"
+RECORDS = Path(__file__).parents[1] / "results" / "milvus.json"
 STORES = {"proxy": "Quorate with the proxy", "quorate": "Quorate", "etcd": "etcd"}
 MEASURES = {
     "search Strong": "The longest time without a Strong search",
