@@ -85,7 +85,8 @@ impl Application {
         tokio::spawn(stopped().run_until_cancelled_owned(candidacy::publish(store.clone())));
         tokio::spawn(stopped().run_until_cancelled_owned(stuck_closure::detect(Arc::clone(&store.health))));
         tokio::spawn(stopped().run_until_cancelled_owned(Arc::clone(&store.health.queue).expire_offers()));
-        if !self.views.is_empty() {
+        // The record also tells a restore that there are tables, while all of them are empty.
+        if !self.views.is_empty() || !self.commands.is_empty() {
             tokio::spawn(stopped().run_until_cancelled_owned(build::record(store.clone(), member)));
         }
         if !self.metrics.is_empty() {

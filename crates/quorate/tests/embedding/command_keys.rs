@@ -148,6 +148,17 @@ async fn metric(cluster: &Cluster, number: usize, name: &str) -> Option<u64> {
 async fn the_limit_holds_for_concurrent_calls_and_the_next_leader_and_is_reported() {
     let cluster = Cluster::start(3, |_, builder| configure(builder).http("127.0.0.1:0")).await;
     let (leader, handle) = (cluster.leader().await, cluster.at(0).handle().with_timeout(LONG));
+    // Each replica records its build.
+    let builds = || {
+        handle
+            .store()
+            .read_local()
+            .unwrap()
+            .range(Table::raw("/quorate/builds/"), ..)
+            .count()
+    };
+    until(async || (builds() == 3).then_some(())).await;
+    let others = until(async || metric(&cluster, 0, "quorate_kv_bytes").await).await;
     assert!(add_key(&handle, "first").await);
     assert!(!cluster.warnings(leader).contains("new keys"));
 
@@ -161,15 +172,15 @@ async fn the_limit_holds_for_concurrent_calls_and_the_next_leader_and_is_reporte
     cluster.transfer_to(next).await;
     assert!(!add_key(&handle, "last").await);
 
-    // The store has only keys, so this also compares their overhead with the quota's own.
+    // This also compares the keys' overhead with the quota's own.
     for number in 0..3 {
         let bytes = until(async || {
             let bytes = metric(&cluster, number, "quorate_program_command_key_bytes").await?;
-            (Some(bytes) == metric(&cluster, number, "quorate_kv_bytes").await).then_some(bytes)
+            (Some(bytes + others) == metric(&cluster, number, "quorate_kv_bytes").await).then_some(bytes)
         });
         let bytes = bytes.await;
         let limit = metric(&cluster, number, "quorate_program_command_key_limit_bytes").await;
-        assert_eq!(limit, Some(QUOTA / 4 * 3));
+        assert_eq!(limit, Some((QUOTA - others) / 4 * 3));
         assert!(bytes <= QUOTA / 4 * 3, "{bytes}");
     }
 }

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use futures_util::FutureExt;
 use quorate::backup::LoadedBackup;
-use quorate::{MemberConfig, StoreError};
+use quorate::{Command, MemberConfig, StoreError};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, LONG, NUMBERS, put, soon};
+use crate::cluster::{Cluster, LONG, NUMBERS, put, soon, until};
 
 /// Takes an id in each way, a timestamp and the token.
 #[allow(deprecated)]
@@ -159,4 +159,21 @@ async fn a_watch_may_start_ahead_of_its_replica_or_a_little_ahead_of_the_cluster
     }
     let beyond_all = soon(store.watch(NUMBERS, u64::MAX).next()).await;
     assert_eq!(beyond_all, Err(StoreError::Compacted));
+}
+
+#[tokio::test]
+async fn a_backup_of_a_program_with_commands_is_raised_while_its_tables_are_empty() {
+    const NOTHING: Command<(), ()> = Command::new("nothing");
+    let cluster = Cluster::start(1, |_, builder| builder.command(NOTHING, |_, ()| Ok(()))).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (file, members) = (
+        directory.path().join("backup"),
+        [cluster.at(0).member_config().clone()],
+    );
+    // The replica records its build in the background.
+    let is_recorded = async || (cluster.at(0).store().read().await.unwrap().revision() > 1).then_some(());
+    until(is_recorded).await;
+    save(&cluster, &file).await;
+    let backup = LoadedBackup::read(&file).unwrap();
+    assert!(quorate::unstable::default_bump(&backup, &members, "").is_some());
 }
