@@ -136,6 +136,7 @@ pub(crate) fn process_memory() -> Arc<dyn ProcessMemory> {
     };
     if IS_IN_USE.load(Ordering::Relaxed) {
         STARTED.call_once(|| {
+            huge_pages::refuse_other_sizes();
             if let Err(error) = thread::Builder::new()
                 .name("huge-pages".to_owned())
                 .spawn(maintain)

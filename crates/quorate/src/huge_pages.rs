@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::{fs, ptr};
+use std::{fs, io, ptr};
 
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// The length of the heap's start. An empty replica's allocations are spread over about 200 MiB.
@@ -48,7 +48,43 @@ pub(crate) fn start_with_small_pages(first_allocation: usize) {
 /// `MADV_COLLAPSE` would override an administrator who has turned huge pages off.
 fn are_enabled() -> bool {
     let setting = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-    setting.is_ok_and(|setting| !setting.contains("[never]"))
+    setting.is_ok_and(|setting| !setting.contains("[never]")) && other_size().is_none()
+}
+
+/// The size of this kernel's huge pages, unless it is 2 MiB. On Arm with 64 KiB pages, it is 512 MiB.
+fn other_size() -> Option<usize> {
+    let size = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size").ok()?;
+    size.trim().parse().ok().filter(|bytes| *bytes != HUGE_PAGE_BYTES)
+}
+
+/// Turns huge pages of any other size off, because one small allocation could then raise the memory alarm.
+///
+/// `madvise` would not cover the memory that mimalloc maps later. Child processes inherit the setting.
+pub(crate) fn refuse_other_sizes() {
+    let Some(bytes) = other_size() else { return };
+    match disable_for_process() {
+        Ok(()) => tracing::info!(
+            bytes,
+            "not using this kernel's huge pages, because they do not have 2 MiB"
+        ),
+        Err(error) => tracing::warn!(
+            bytes,
+            %error,
+            "cannot turn huge pages off; memory may grow in steps of their size"
+        ),
+    }
+}
+
+fn disable_for_process() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+        // Safety: this sets a flag of the process, and takes no pointer.
+        if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(())
 }
 
 /// Lets each region of the heap's start get a huge page once half of it is in use.
