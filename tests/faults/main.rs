@@ -8,6 +8,7 @@
 #[path = "../../crates/store/tests/support/device.rs"]
 mod device;
 mod disk;
+mod huge_pages;
 mod liveness;
 mod partition;
 mod proxy;
@@ -32,6 +33,7 @@ fn main() -> ExitCode {
         proxy::TESTS,
         liveness::TESTS,
         disk::TESTS,
+        huge_pages::TESTS,
         stateful_set::TESTS,
         virtual_ip::TESTS,
     ]
