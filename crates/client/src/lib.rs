@@ -1,30 +1,76 @@
-//! The Rust client for Quorate's native API (`quorate.v1`), used by workers, the command line and the
-//! benchmarks.
+//! The Rust client for Quorate's native API (`quorate.v1`): pools of work, routes to their workers, elected roles,
+//! and the catalog of a vector database.
 //!
-//! - Given one reachable address, the client discovers the cluster and follows leader changes.
+//! - Given one reachable address, the [`Client`] discovers the cluster and follows leader changes.
 //! - It retries transient errors until the call's deadline.
 //! - Each write is applied at most once, however often it is retried. If the outcome of a write is unknown,
 //!   [`Error::Unavailable`] reports that.
 //! - A [`Session`] survives leader changes.
 //! - A [`Watch`] delivers every change once and in order.
 //!
-//! Requests and responses are the `quorate.v1` messages, re-exported as [`v1`]. The client fills in their
-//! request ids. It does not cache reads, except in the [`Catalog`].
+//! # Pools and routes
+//!
+//! A [`Pool`] is a set of work items, such as shards. The leader gives each item to one [worker](Worker::pool), and
+//! moves it if that worker fails. [`Routes`] is a local table of the items' owners, for programs that send them requests.
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), quorate_client::Error> {
-//! use quorate_client::{Client, v1};
+//! use quorate_client::{Client, Error, Worker};
+//! # async fn serve(_: &str, _: &[u8], _: u64) -> Result<(), quorate_client::HandlerError> { Ok(()) }
+//! # async fn fetch(_: String, _: u64) -> std::io::Result<String> { Ok(String::new()) }
 //!
-//! let client = Client::connect(["quorate-0:2379", "quorate-1:2379", "quorate-2:2379"])?;
-//! let created = client
-//!     .root()
-//!     .create_database(v1::CreateDatabaseRequest { name: "books".to_owned(), ..Default::default() })
-//!     .await?;
-//! println!("database {}", created.database_id);
-//! client.close().await;
-//! # Ok(())
+//! // Each worker process runs the handler once for each item that it owns. `serve` is your code.
+//! async fn worker(client: &Client) -> Result<(), Error> {
+//!     Worker::pool(client, "shards", "worker-1")
+//!         .address("10.0.0.7:8080")
+//!         .run(|item| async move {
+//!             item.ready();
+//!             // The token is higher for each new owner, so your storage can reject a former one.
+//!             serve(&item.key, &item.payload, item.token).await
+//!         })
+//!         .await
+//! }
+//!
+//! // Another process adds an item, and sends a request to its owner. `fetch` is your code.
+//! async fn router() -> Result<String, Error> {
+//!     let client = Client::connect(["quorate-0:2379", "quorate-1:2379", "quorate-2:2379"])?;
+//!     let pool = client.pool("shards");
+//!     pool.put("eu-1", "s3://bucket/eu-1", 1).await?; // key, payload, weight
+//!     let routes = pool.routes().await?; // Open the table once, and share it.
+//!     routes.call("eu-1", |owner| fetch(owner.address, owner.token)).await
+//! }
+//! ```
+//!
+//! # Roles
+//!
+//! [`Roles`] elects one holder among the candidates for a name, for a service that must be active on one host only.
+//!
+//! ```no_run
+//! # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! use quorate_client::RoleState;
+//!
+//! let candidate = client.roles().campaign("scheduler", "host-a").start().await?;
+//! let mut state = candidate.state();
+//! loop {
+//!     let current = *state.borrow_and_update();
+//!     match current {
+//!         RoleState::Standby => {}
+//!         // Each renewal extends the deadline. All work must have stopped by then.
+//!         RoleState::Active(grant) => println!("work under {} until {:?}", grant.token, grant.deadline),
+//!         RoleState::Stopping(grant) | RoleState::Lost(grant) => {
+//!             // Stop all work first: the successor starts as soon as the role is released.
+//!             candidate.release(grant.token);
+//!         }
+//!     }
+//!     state.changed().await?;
+//! }
 //! # }
 //! ```
+//!
+//! # Other calls
+//!
+//! [`Client::leader_channel`] carries calls to your own gRPC service on the leader. [`Root`], [`Data`], [`Query`] and
+//! [`Indexes`] are the services of a vector database. Their requests and responses are the `quorate.v1` messages,
+//! re-exported as [`v1`], and the client fills in the request ids. It caches no reads, except in [`Routes`] and the [`Catalog`].
 //!
 //! The client uses tokio's clock, a [`quorate_host::Network`] and [`quorate_host::entropy`], so the same code
 //! runs in the deterministic simulation.

@@ -9,9 +9,55 @@
 //! - [`Program`], for the flags, log and signals of `quorate serve`;
 //! - [`TestCoordinator`] and [`LocalCluster`], for its tests.
 //!
-//! Without [`Program`], start a replica with [`ServeArgs::builder`], or as below.
-//! Your program then handles signals and the `tracing`
-//! subscriber, and exits after [`Coordinator::fault`]. Several coordinators can run in one process.
+//! # Tables and commands
+//!
+//! A table holds rows of one serde type. A command is a transaction on tables that any replica can call. The leader
+//! runs it, and it takes effect at most once, also across a failover. This command never sells a seat twice:
+//!
+//! ```no_run
+//! use quorate::{Builder, Command, CommandError, Table, Transaction};
+//! use serde::{Deserialize, Serialize};
+//!
+//! /// The number of tickets that each event has sold.
+//! const SOLD: Table<u64> = Table::new("sold");
+//! const BUY: Command<Order, u64, SoldOut> = Command::new("buy");
+//!
+//! #[derive(Serialize, Deserialize)]
+//! struct Order {
+//!     event: String,
+//! }
+//!
+//! #[derive(Debug, Serialize, Deserialize)]
+//! struct SoldOut;
+//!
+//! fn buy(tx: &mut Transaction, order: &Order) -> Result<u64, CommandError<SoldOut>> {
+//!     let seat = tx.get(SOLD, &order.event)?.unwrap_or(0) + 1;
+//!     if seat > 500 {
+//!         return Err(CommandError::Rejected(SoldOut));
+//!     }
+//!     tx.put(SOLD, &order.event, &seat);
+//!     Ok(seat)
+//! }
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let builder = Builder::from_config_file("/etc/quorate/quorate.toml")?;
+//! let coordinator = builder.command(BUY, buy).start().await?;
+//! coordinator.ready().await?;
+//!
+//! // Give a clone of the handle to each request handler.
+//! let handle = coordinator.handle();
+//! let seat = handle.call(BUY, &Order { event: "opera".to_owned() }).await?;
+//! let sold = handle.store().get(SOLD, "opera").await?.map_or(0, |row| row.value);
+//! println!("you have seat {seat}, and {sold} are sold");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Start a replica
+//!
+//! Without [`Program`], start a replica from a file as above, with [`ServeArgs::builder`], or as below. Your program
+//! then handles signals and the `tracing` subscriber, and exits after [`Coordinator::fault`]. Several coordinators can
+//! run in one process.
 //!
 //! ```no_run
 //! use quorate::{AutoCompaction, Coordinator, MemberConfig, MemberName};
