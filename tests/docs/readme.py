@@ -1,6 +1,6 @@
 """Runs the commands in the `sh` blocks of the README and of pages that continue it, in order, in a temporary directory.
 
-Each must exit with 0, and print TEXT if it ends with the comment `# prints: TEXT`. Four kinds need more:
+Each must exit with 0. If a `text` block directly follows the `sh` block, the commands must print its lines. Four kinds need more:
 
 - Cargo is not run. The build of `cargo dev` is replaced by a link to the given binary, and the gate runs the tests.
 - `export` changes the environment of the commands after it.
@@ -27,22 +27,23 @@ DEV = "cargo dev"
 TEST = "cargo test --workspace"
 CLIENT_PORT = 2379
 TIMEOUT_S = 60
+OUTPUT_BLOCK = re.compile(r"\s*```text\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 class CommandFailed(Exception):
     """A command did not do what the README says."""
 
 
-def commands(readme: Path) -> list[tuple[str, str]]:
-    """Returns each command with the text that it must print, which may be empty."""
-    found = []
-    for block in pages.CODE_BLOCK.finditer(readme.read_text()):
+def blocks(page: Path) -> list[tuple[list[str], list[str]]]:
+    """Returns the commands of each block, and the lines that they must print."""
+    text, found = page.read_text(), []
+    for block in pages.CODE_BLOCK.finditer(text):
         if block["language"] not in ("sh", "bash", "shell"):
             continue
-        for line in block["code"].replace("\\\n", " ").splitlines():
-            command, _, comment = f" {line}".partition(" # ")
-            if command.strip():
-                found.append((command.strip(), comment.partition("prints: ")[2].strip()))
+        lines = block["code"].replace("\\\n", " ").splitlines()
+        commands = [command for line in lines if (command := f" {line}".partition(" # ")[0].strip())]
+        output = OUTPUT_BLOCK.match(text, block.end())
+        found.append((commands, output[1].splitlines() if output else []))
     return found
 
 
@@ -115,8 +116,8 @@ class Shell:
         self.environment = {"PATH": f"{etcdctl.parent}:{os.defpath}", "HOME": home, "TMPDIR": home}
         self.servers: list[Process] = []
 
-    def run(self, command: str, expected: str) -> None:
-        """Runs one command of the README."""
+    def run(self, command: str) -> list[str]:
+        """Runs one command of the README. Returns the lines that an ordinary command has printed."""
         if command == DEV:
             link = self.directory / "target/debug/quorate"
             link.parent.mkdir(parents=True)
@@ -135,8 +136,8 @@ class Shell:
         else:
             process = Process(command, self)
             process.finish()
-            if expected and expected not in process.output().splitlines():
-                raise process.failure(f"did not print the line {expected!r}")
+            return process.output().splitlines()
+        return []
 
     def cluster_responds(self, output: str) -> bool:
         """Tests whether the first list of addresses in the output of `quorate dev` leads to a cluster."""
@@ -154,8 +155,8 @@ class Shell:
 
 def run(files: list[Path], binary: Path) -> list[str]:
     """Runs the commands up to the first failure, and reports that."""
-    listed = [command for file in files for command in commands(file)]
-    if not any(command.startswith("quorate ") for command, _ in listed):
+    listed = [block for file in files for block in blocks(file)]
+    if not any(command.startswith("quorate ") for commands, _ in listed for command in commands):
         return ["no page has an sh block with a quorate command"]
     etcdctl = shutil.which("etcdctl", path=os.environ.get("QUORATE_ETCD_BIN"))
     if not etcdctl:
@@ -165,8 +166,10 @@ def run(files: list[Path], binary: Path) -> list[str]:
     with contextlib.ExitStack() as cleanup:
         shell = Shell(binary, Path(etcdctl).absolute(), cleanup)
         try:
-            for command, expected in listed:
-                shell.run(command, expected)
+            for commands, expected in listed:
+                printed = [line for command in commands for line in shell.run(command)]
+                if missing := [line for line in expected if line not in printed]:
+                    raise CommandFailed(f"{commands} printed {printed}, which lacks {missing}")
             shell.stop_servers()
         except CommandFailed as failure:
             logs = [f"The output of `{server.command}`:\n{server.output()[-2000:]}" for server in shell.servers]
