@@ -8,10 +8,14 @@ import subprocess
 import sys
 import tempfile
 import textwrap
-import time
+from functools import partial
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+from launcher import wait_for
+
 ROOT = Path(__file__).resolve().parents[2]
+until = partial(wait_for, timeout=120, pause=0.05)
 
 
 def blocks(heading: str) -> list[str]:
@@ -68,13 +72,6 @@ def shell(script, **options):
     done = subprocess.run(["bash", "-ec", script], capture_output=True, text=True, timeout=300, check=False, **options)
     assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
     return done.stdout
-
-
-def until(what, condition):
-    deadline = time.monotonic() + 120
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.05)
 
 
 class Hosts:

@@ -4,11 +4,15 @@ import json
 import os
 import socket
 import subprocess
+import sys
 import threading
 import time
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+from launcher import wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 # Bounds every wait. It is long because it only has to end a scenario that hangs.
@@ -101,9 +105,7 @@ class Namespace:
     def wait(self, what, condition, interval=0.2):
         """Waits until the condition is true, and returns how many seconds that took."""
         start = time.monotonic()
-        while not condition():
-            assert time.monotonic() - start < TIMEOUT_S, f"timed out waiting until {what}"
-            time.sleep(interval)
+        wait_for(what, condition, timeout=TIMEOUT_S, pause=interval)
         self.log(what)
         return time.monotonic() - start
 

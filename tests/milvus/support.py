@@ -2,10 +2,12 @@
 
 import os
 import subprocess
+import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from threading import Event
 
@@ -18,21 +20,18 @@ from pymilvus import (
     connections,
 )
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+from launcher import wait_for
+
 LOGS = Path(os.environ["MILVUS_TESTS"])
 TIMEOUT_S = 300
+until = partial(wait_for, timeout=TIMEOUT_S, pause=1)
 
 
 def run(*command, stdin=None):
     done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=2 * TIMEOUT_S, check=False)
     assert done.returncode == 0, f"{' '.join(command)}:\n{done.stdout}{done.stderr}"
     return done.stdout
-
-
-def until(what, condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"not within {TIMEOUT_S} s: {what}"
-        time.sleep(1)
 
 
 @contextmanager
