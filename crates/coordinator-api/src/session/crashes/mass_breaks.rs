@@ -1,4 +1,4 @@
-//! Detects that most of many sessions have lost their streams at once, as when a proxy restarts.
+//! Detects that most of many sessions have lost their streams at once, as when a load balancer restarts.
 //!
 //! It counts sessions and not connections, because a proxy can put all sessions on one connection.
 

@@ -310,7 +310,7 @@ impl CrashDetector {
         let blamed = state.breaks.record(session, usize::try_from(sessions).ok()?);
         if blamed.len() > 1 {
             tracing::warn!(
-                "most workers lost their streams at once, as when a proxy restarts; they keep their TTL"
+                "most workers lost their streams at once, as when a load balancer restarts; they keep their TTL"
             );
         }
         for session in blamed {
