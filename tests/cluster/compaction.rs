@@ -5,7 +5,7 @@ use quorate_api::etcdserverpb::{PutRequest, RangeRequest};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::support::{TestCluster, channel, kill, wait_until};
+use crate::support::{TestCluster, WAIT, channel, kill};
 
 /// Writes the key and returns the revision.
 async fn write(kv: &mut KvClient<Channel>, value: &str) -> i64 {
@@ -24,7 +24,8 @@ async fn wait_until_compacted(kv: &mut KvClient<Channel>, revision: i64, last: &
         revision,
         ..RangeRequest::default()
     };
-    wait_until(async || kv.range(read(revision)).await.is_err()).await;
+    WAIT.until("the compaction", async || kv.range(read(revision)).await.is_err())
+        .await;
     let status = kv.range(read(revision)).await.unwrap_err();
     let text = "etcdserver: mvcc: required revision has been compacted";
     assert_eq!((status.code(), status.message()), (Code::OutOfRange, text));

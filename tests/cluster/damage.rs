@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::disaster::{create_database, expect_failure, has_database, kill_all, path_text, run_for_json};
-use crate::support::{TestCluster, assert_exit_code, kill, read_log, terminate, wait_for_exit, wait_until};
+use crate::support::{TestCluster, WAIT, assert_exit_code, kill, read_log, terminate, wait_for_exit};
 
 fn files(directory: &Path, part: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).unwrap().map(Result::unwrap);
@@ -50,7 +50,10 @@ pub(crate) async fn wait_for_http(process: &Process, path: &str, want: &str) {
             .await?;
         stream.read_to_string(&mut response).await.map(|_| response)
     };
-    wait_until(async || get().await.is_ok_and(|response| response.contains(want))).await;
+    WAIT.until("the response", async || {
+        get().await.is_ok_and(|response| response.contains(want))
+    })
+    .await;
 }
 
 /// Creates the databases `first_db`, `second_db` and `third_db` on every replica.
@@ -143,7 +146,7 @@ async fn an_outdated_replica_rejoins() {
     terminate(victim).await;
     fs::write(last_chunk(victim), older).unwrap();
     // On a slow machine the replica may find out only after Raft has started, and exits.
-    wait_until(async || {
+    WAIT.until("the repair", async || {
         if victim.pid().is_none() {
             victim.start().unwrap();
         }
@@ -172,7 +175,10 @@ async fn without_a_healthy_majority_nothing_changes_and_the_advice_salvages_the_
             wait_for_exit(survivor).await;
             assert_exit_code(survivor, 4);
         } else {
-            wait_until(async || read_log(survivor).contains("waits and has changed nothing")).await;
+            WAIT.until("the log line", async || {
+                read_log(survivor).contains("waits and has changed nothing")
+            })
+            .await;
             kill_all(&cluster).await;
         }
         assert_eq!(fs::read(last_chunk(survivor)).unwrap(), damaged);
@@ -221,5 +227,6 @@ async fn a_leader_replaces_a_snapshot_that_it_cannot_send() {
     lost.start().unwrap();
     assert_full_strength(&cluster).await;
     let has_repaired = |process: &Process| read_log(process).contains("repaired the damage");
-    wait_until(async || cluster.processes().iter().any(has_repaired)).await;
+    WAIT.until("a repair", async || cluster.processes().iter().any(has_repaired))
+        .await;
 }

@@ -11,7 +11,7 @@ use quorate_local::Process;
 use serde_json::Value;
 
 use crate::support::{
-    LONG_TIMEOUT, QUORATE_BIN, TestCluster, content_digest, kill, terminate, wait_for_exit, wait_until,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, content_digest, kill, terminate, wait_for_exit,
 };
 
 const EXIT_FAILED: i32 = 1;
@@ -345,7 +345,10 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     // A member of the old cluster returns, and the survivor rejects it as belonging to another cluster.
     fs::rename(&old, old_member.data_dir()).unwrap();
     old_member.start().unwrap();
-    wait_until(async || fs::read_to_string(&log).unwrap().contains("another cluster")).await;
+    WAIT.until("the log line", async || {
+        fs::read_to_string(&log).unwrap().contains("another cluster")
+    })
+    .await;
     assert_no_leader(&old_member.client_address());
     let status = run_for_json(&["status", "--seeds", &address]);
     assert_eq!(status["cluster_id"], recovered["cluster_id"]);

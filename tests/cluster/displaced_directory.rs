@@ -17,9 +17,7 @@ use crate::damage::wait_for_http;
 use crate::disaster::{create_database, has_database, replica_list, restore};
 use crate::proxy::auth::{enable_auth, login};
 use crate::proxy::with_headers;
-use crate::support::{
-    LONG_TIMEOUT, TestCluster, assert_exit_code, channel, kill, terminate, test_dir, wait_until,
-};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, assert_exit_code, channel, kill, terminate, test_dir};
 
 async fn assert_takes_no_write(cluster: &TestCluster) {
     let put = PutRequest {
@@ -205,7 +203,7 @@ async fn a_deposed_leader_without_its_directory_ends_on_sigterm() {
         let status = maintenance.status(StatusRequest {}).await;
         status.is_ok_and(|status| others().any(|process| process.node().0 == status.get_ref().leader))
     };
-    wait_until(has_successor).await;
+    WAIT.until("a successor", has_successor).await;
     create_database(&client, "after").await;
     terminate(old).await;
     assert_exit_code(old, 0);
@@ -224,7 +222,8 @@ async fn the_cluster_continues_after_every_lock_file_was_deleted() {
         fs::remove_file(lock).unwrap();
     }
     create_database(&cluster.client().unwrap().with_deadline(LONG_TIMEOUT), "after").await;
-    wait_until(async || locks().all(|lock| lock.exists())).await;
+    WAIT.until("the lock files", async || locks().all(|lock| lock.exists()))
+        .await;
     cluster.assert_converged().await;
     cluster.assert_no_crash();
 }

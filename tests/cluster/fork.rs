@@ -10,7 +10,7 @@ use quorate_local::Process;
 use crate::disaster::{
     create_database, expect_failure, has_database, kill_all, path_text, replica_list, run_for_json,
 };
-use crate::support::{LONG_TIMEOUT, TestCluster, test_dir, wait_until};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, test_dir};
 
 /// The arguments of `quorate fork`, without `--yes`.
 fn fork_args<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Path) -> [&'a str; 9] {
@@ -58,7 +58,7 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
         fs::remove_dir_all(process.data_dir()).unwrap();
         fs::rename(volumes.path().join(process.name()), process.data_dir()).unwrap();
         process.start().unwrap();
-        wait_until(async || {
+        WAIT.until("the log line", async || {
             process
                 .log_tail()
                 .contains("not at its address in the membership")
@@ -112,7 +112,10 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
         .connect()
         .unwrap();
     client.ready().await.unwrap();
-    wait_until(async || client.members().iter().filter(|member| member.voter).count() == 3).await;
+    WAIT.until("three voters", async || {
+        client.members().iter().filter(|member| member.voter).count() == 3
+    })
+    .await;
     forks.assert_converged().await;
     let status = run_for_json(&["status", "--seeds", &forks.seeds().join(",")]);
     assert_ne!(status["cluster_id"], original_id);

@@ -3,7 +3,7 @@
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 
-use crate::support::{TestCluster, channel, wait_until};
+use crate::support::{TestCluster, WAIT, channel};
 
 /// The number of KiB in the first line of `text` that starts with `field`.
 fn kib(text: &str, field: &str) -> u64 {
@@ -39,7 +39,8 @@ async fn an_empty_replica_is_small_and_a_large_one_gets_huge_pages() {
     }
     let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
     if setting.is_ok_and(|setting| !setting.contains("[never]")) {
-        wait_until(async || kib_in_small_pages(pid) < 48 << 10).await;
+        WAIT.until("huge pages", async || kib_in_small_pages(pid) < 48 << 10)
+            .await;
     }
 }
 
@@ -79,5 +80,6 @@ async fn memory_is_returned_although_the_remaining_keys_were_scattered() {
     })
     .await
     .unwrap();
-    wait_until(async || resident_mib() + 60 < full_mib).await;
+    WAIT.until("less memory", async || resident_mib() + 60 < full_mib)
+        .await;
 }

@@ -7,7 +7,7 @@ use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, Re
 use quorate_local::{Process, ProcessState};
 use tonic::transport::Channel;
 
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, wait_until};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, channel};
 
 const KEYS: usize = 12; // Together, the values exceed the 16 MiB limit of a snapshot record.
 const VALUE_BYTES: usize = 1_500_000;
@@ -79,7 +79,7 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
     let status = async |process: &Process| client.cluster().status(process.node()).await.unwrap();
     let delete_index = status(followers[0]).await.applied_index;
     for process in cluster.processes() {
-        wait_until(async || {
+        WAIT.until("a snapshot", async || {
             other_kv.put(put("tick".to_owned(), 1)).await.unwrap();
             assert_eq!(process.state(), ProcessState::Running, "{}", process.log_tail());
             status(process).await.snapshot_index >= delete_index

@@ -13,6 +13,7 @@ use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
 };
 use quorate_local::ClusterConfig;
+use quorate_wait::Wait;
 use socket2::{SockFilter, SockRef};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -85,12 +86,11 @@ async fn lease_exists(address: &str, lease: i64) -> bool {
 /// Waits until the lease's key is gone, which must happen well before the TTL has passed.
 async fn wait_until_revoked(address: &str, lease: i64) {
     let begun = Instant::now();
-    let polling = async {
-        while lease_exists(address, lease).await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TTL / 2, polling).await.expect("an early revocation");
+    let wait = Wait::new(TTL / 2, Duration::from_millis(20));
+    wait.until("an early revocation", async || {
+        !lease_exists(address, lease).await
+    })
+    .await;
     println!("lease {lease} was revoked after {:?}", begun.elapsed());
 }
 

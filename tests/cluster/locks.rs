@@ -10,7 +10,7 @@ use quorate_api::v3lockpb::{LockRequest, UnlockRequest};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, kill, wait_until};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, channel, kill};
 
 async fn grant(channel: &Channel, id: i64) {
     let grant = LeaseGrantRequest { ttl: 600, id };
@@ -33,7 +33,10 @@ async fn wait_for_keys(channel: &Channel, prefix: &str, count: i64) {
         count_only: true,
         ..RangeRequest::default()
     };
-    wait_until(async || keys.range(all.clone()).await.unwrap().into_inner().count == count).await;
+    WAIT.until("the count of keys", async || {
+        keys.range(all.clone()).await.unwrap().into_inner().count == count
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,8 +9,7 @@ use quorate_local::Process;
 
 use crate::disaster::recover_arguments;
 use crate::support::{
-    LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, kill, read_log, terminate, wait_for_exit,
-    wait_until,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, assert_exit_code, kill, read_log, terminate, wait_for_exit,
 };
 
 async fn quorate(cluster: &TestCluster, arguments: &[&str]) -> Output {
@@ -233,7 +232,10 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
     for process in cluster.processes() {
         process.start().unwrap();
     }
-    wait_until(async || read_log(lost).contains("it has no leader, and")).await;
+    WAIT.until("the log line", async || {
+        read_log(lost).contains("it has no leader, and")
+    })
+    .await;
     expect_failure(&cluster, &["leader", "show", "--deadline-ms", "1000"], "").await;
 
     terminate(survivor).await;

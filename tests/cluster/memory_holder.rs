@@ -5,7 +5,7 @@ use std::fs;
 use quorate_local::Process;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{TestCluster, wait_until};
+use crate::support::{TestCluster, WAIT};
 
 async fn with_holder() -> TestCluster {
     TestCluster::start_with(1, |config| config.argument("--memory-holder")).await
@@ -47,7 +47,8 @@ async fn the_holder_keeps_no_file_and_ends_after_each_kill_even_if_it_was_stoppe
         replica.kill().unwrap();
         replica.exited().await;
         replica.start().unwrap();
-        wait_until(async || !has_memory(holder)).await;
+        WAIT.until("the holder's exit", async || !has_memory(holder))
+            .await;
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-use crate::support::{QUORATE_BIN, TestCluster, test_dir, wait_until};
+use crate::support::{QUORATE_BIN, TestCluster, WAIT, test_dir};
 
 const OPEN_FILES: usize = 256;
 const HTTP2_PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -59,5 +59,6 @@ async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
     assert!(matches!(replica.state(), ProcessState::Running));
 
     drop(idle);
-    wait_until(async || connect(&address).await.is_some()).await;
+    WAIT.until("a connection", async || connect(&address).await.is_some())
+        .await;
 }

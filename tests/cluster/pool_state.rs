@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{interval, sleep};
 
 use crate::disaster::{path_text, run_for_json};
-use crate::support::{TestCluster, channel, test_dir, wait_until};
+use crate::support::{TestCluster, WAIT, channel, test_dir};
 
 const STANDBY_POOL: &str = "replicated";
 const POISON_POOL: &str = "poisoned";
@@ -100,7 +100,10 @@ async fn start_worker(cluster: &TestCluster, pool: &str, name: &str, ttl_ms: u64
 }
 
 async fn wait_for_items(client: &Client, pool: &str, is_expected: impl Fn(&v1::PoolItem) -> bool) {
-    wait_until(async || client.pool(pool).list().await.unwrap().iter().all(&is_expected)).await;
+    WAIT.until("the expected items", async || {
+        client.pool(pool).list().await.unwrap().iter().all(&is_expected)
+    })
+    .await;
 }
 
 fn is_ready(item: &v1::PoolItem) -> bool {
@@ -123,7 +126,8 @@ async fn create_standby(cluster: &TestCluster, client: &Client) {
     let _owner = start_worker(cluster, STANDBY_POOL, "owner", LONG_TTL_MS).await;
     wait_for_items(client, STANDBY_POOL, is_ready).await;
     let _spare = start_worker(cluster, STANDBY_POOL, "spare", LONG_TTL_MS).await;
-    wait_until(async || ready_standbys(client).await == ["spare"]).await;
+    WAIT.until("a standby", async || ready_standbys(client).await == ["spare"])
+        .await;
 }
 
 /// The first worker's items are in both crashes. No worker is left, so the counts stay.

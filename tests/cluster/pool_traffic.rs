@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate_client::{Client, ItemCopy, PoolWorker, Worker, v1};
 
-use crate::support::{LONG_TIMEOUT, TestCluster, wait_until};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT};
 
 const POOL: &str = "upgraded";
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
@@ -112,7 +112,7 @@ impl PoolTraffic {
 
     /// Waits until no item is missing, and each runs on the worker that the leader names.
     async fn wait_until_all_run(&self, drained: Option<&str>) {
-        wait_until(async || {
+        WAIT.until("all items are served", async || {
             let items = self.client.pool(POOL).list().await.unwrap();
             let runs = self.runs.lock().unwrap();
             let is_served = |item: &v1::PoolItem| {

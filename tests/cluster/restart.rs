@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, kill, terminate, wait_until};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, channel, kill, terminate};
 
 const CONNECTIONS: usize = 400;
 
@@ -54,7 +54,10 @@ async fn a_put_waits_while_the_replica_replays_its_log() {
     // Only an orderly stop saves the commit index, up to which the next start replays.
     terminate(replica).await;
     replica.start().unwrap();
-    wait_until(async || TcpStream::connect(&address).await.is_ok()).await;
+    WAIT.until("the port is open", async || {
+        TcpStream::connect(&address).await.is_ok()
+    })
+    .await;
     let response = KvClient::new(channel(&address)).put(put).await.unwrap();
     assert_eq!(response.into_inner().header.unwrap().revision, 2_002);
 }

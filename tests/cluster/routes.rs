@@ -8,7 +8,7 @@ use quorate_client::{Client, PoolWorker, Worker};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::time::sleep;
 
-use crate::support::{LONG_TIMEOUT, STALL_LIMIT, TestCluster, run_with_stable_leader, wait_until};
+use crate::support::{LONG_TIMEOUT, STALL_LIMIT, TestCluster, WAIT, run_with_stable_leader};
 
 fn connect(cluster: &TestCluster) -> Client {
     Client::builder(cluster.seeds())
@@ -104,7 +104,7 @@ fn a_thousand_routers_follow_the_death_of_a_worker_without_an_election() {
             times[ROUTERS - 1]
         );
 
-        wait_until(async || {
+        WAIT.until("current routes", async || {
             let items = pool.list().await.unwrap();
             assert_eq!(items.len(), ITEMS);
             // Each item is compared at a tenth of the routers.

@@ -11,6 +11,7 @@ use quorate_testkit::convergence::wait_until_converged;
 use quorate_testkit::load::{Load, LoadOptions, Recorded, schema};
 use quorate_testkit::stable_leader::{LeaderCheck, with_stable_leader};
 use quorate_types::{NodeId, Term};
+use quorate_wait::Wait;
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::{Channel, Endpoint};
@@ -18,6 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 pub(crate) const QUORATE_BIN: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// A timeout that expires only if a test hangs.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const WAIT: Wait = Wait::new(LONG_TIMEOUT, Duration::from_millis(10));
 
 /// Creates a collection with a key field and a vector field. Returns its id and the id of its partition.
 pub(crate) async fn create_collection(client: &Client, name: &str, shards: u32) -> (u64, u64) {
@@ -298,17 +300,6 @@ impl Drop for TestCluster {
             eprintln!("logs and data are kept in {}", directory.keep().display());
         }
     }
-}
-
-pub(crate) async fn wait_until(mut condition: impl AsyncFnMut() -> bool) {
-    let polling = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(LONG_TIMEOUT, polling)
-        .await
-        .expect("the condition holds in time");
 }
 
 pub(crate) async fn wait_for_exit(process: &Process) {

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::pool_traffic::PoolTraffic;
 use crate::support::{
-    LONG_TIMEOUT, QUORATE_BIN, TestCluster, assert_exit_code, kill, terminate, test_dir, wait_until,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, assert_exit_code, kill, terminate, test_dir,
 };
 
 /// Each release, with its feature level (which gates new features, like etcd's cluster version).
@@ -158,7 +158,10 @@ async fn status(client: &Client, process: &Process) -> v1::StatusResponse {
 
 async fn wait_for_level(client: &Client, cluster: &TestCluster, level: u32) {
     for process in cluster.processes() {
-        wait_until(async || status(client, process).await.feature_level == level).await;
+        WAIT.until("the feature level", async || {
+            status(client, process).await.feature_level == level
+        })
+        .await;
     }
 }
 

@@ -8,8 +8,8 @@ use quorate_client::{Client, Error, v1};
 use rustix::process::Signal;
 
 use crate::support::{
-    LONG_TIMEOUT, TestCluster, binlog_row_counts, create_collection, insert_and_flush, kill, list_segments,
-    read_log, short_keepalive, wait_until,
+    LONG_TIMEOUT, TestCluster, WAIT, binlog_row_counts, create_collection, insert_and_flush, kill,
+    list_segments, read_log, short_keepalive,
 };
 use crate::worker_process::{Worker, now_ns, time_between};
 
@@ -64,7 +64,7 @@ async fn a_killed_workers_channels_move_sooner_without_a_grace_period() {
 
 async fn wait_until_consumed(client: &Client) -> Vec<v1::Channel> {
     let mut channels: Vec<v1::Channel> = Vec::new();
-    wait_until(async || {
+    WAIT.until("watched channels", async || {
         channels = client.data().list_channels_all(0).try_collect().await.unwrap();
         let is_watched = |channel: &v1::Channel| channel.state() == v1::ChannelState::Watched;
         channels.iter().all(is_watched)
@@ -218,7 +218,10 @@ async fn briefly_paused_worker_keeps_its_assignments() {
     slow.wait_until_holding(4).await;
     let leader = cluster.leader().await;
     slow.signal(Signal::STOP);
-    wait_until(async || read_log(leader).contains("lost its stream, and keeps its TTL")).await;
+    WAIT.until("the log line", async || {
+        read_log(leader).contains("lost its stream, and keeps its TTL")
+    })
+    .await;
     slow.signal(Signal::CONT);
     let client = cluster.client().unwrap();
     create_collection(&client, "later", 2).await;

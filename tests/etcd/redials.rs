@@ -11,17 +11,16 @@ use std::time::Duration;
 
 use quorate_api::etcdserverpb::LeaseGrantRequest;
 use quorate_testkit::proxy::Proxy;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::resets::{ClientLibrary, LeaseHolder, lease_client, remaining_ttl};
-use crate::servers::{LONG_TIMEOUT, cluster_config, start_quorate};
+use crate::servers::{WAIT, cluster_config, start_quorate};
 
 const GRACE: Duration = Duration::from_millis(1_500);
 const TTL_S: u8 = 18;
 const TTL: Duration = Duration::from_secs(TTL_S as u64);
 /// Early revocation applies only once a keepalive stream has been open for a second. This waits longer.
 const BIND_TIME: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An etcdctl process that keeps a lease alive, through a TCP proxy with its own source IP address.
 struct ProxiedHolder {
@@ -44,7 +43,7 @@ impl ProxiedHolder {
         let process = ClientLibrary::Go
             .start_holder(etcd_dir, proxy.address(), lease)
             .unwrap();
-        wait_until("etcdctl connects", async || proxy.dials() == 1).await;
+        WAIT.until("etcdctl connects", async || proxy.dials() == 1).await;
         sleep(BIND_TIME).await;
         Self {
             server: server.to_owned(),
@@ -64,25 +63,18 @@ impl ProxiedHolder {
         let broke = Instant::now();
         self.proxy.refuse(usize::MAX);
         self.proxy.reset();
-        wait_until("the lease is revoked", async || !self.has_lease().await).await;
+        WAIT.until("the lease is revoked", async || !self.has_lease().await)
+            .await;
         assert!(broke.elapsed() >= GRACE, "revoked after {:?}", broke.elapsed());
         assert!(self.process.is_running(), "etcdctl exited too early");
     }
 
     /// Waits until etcdctl finds that its lease has ended. Returns the time since the first renewal.
     async fn time_until_exit(&mut self) -> Duration {
-        wait_until("etcdctl exits", async || !self.process.is_running()).await;
+        WAIT.until("etcdctl exits", async || !self.process.is_running())
+            .await;
         self.started.elapsed()
     }
-}
-
-async fn wait_until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    let polling = async {
-        while !is_done().await {
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    timeout(LONG_TIMEOUT, polling).await.expect(what);
 }
 
 async fn survives_one_failed_redial(mut holder: ProxiedHolder) {

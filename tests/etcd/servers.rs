@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorate_local::{Cluster, ClusterConfig, free_ports};
+use quorate_wait::Wait;
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::grpc::GrpcClient;
@@ -19,6 +19,7 @@ use crate::proxy::Proxy;
 /// A timeout that expires only if a test hangs.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const WAIT: Wait = Wait::new(LONG_TIMEOUT, POLL_INTERVAL);
 /// Another process may take etcd's ports after they were chosen, so starting it is retried.
 const START_ATTEMPTS: usize = 3;
 
@@ -181,19 +182,14 @@ impl Drop for Etcd {
 async fn wait_until_serving(address: &str, mut is_alive: impl FnMut() -> bool) -> Result<(), String> {
     let method = message::method("LeaseRevoke").unwrap();
     let client = GrpcClient::new(address);
-    let polling = async {
-        loop {
-            let request = message::parse(method.input(), "ID: 404").unwrap();
-            match client.call(&method, request, None).await {
-                Err(status) if status.code() == Code::NotFound => return true,
-                _ if !is_alive() => return false,
-                _ => sleep(POLL_INTERVAL).await,
-            }
+    let outcome = async || {
+        let request = message::parse(method.input(), "ID: 404").unwrap();
+        match client.call(&method, request, None).await {
+            Err(status) if status.code() == Code::NotFound => Some(Ok(())),
+            _ if !is_alive() => Some(Err(format!("the server at {address} exited"))),
+            _ => None,
         }
     };
-    match timeout(LONG_TIMEOUT, polling).await {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(format!("the server at {address} exited")),
-        Err(_) => Err(format!("timed out waiting for {address}")),
-    }
+    let outcome = WAIT.try_until(outcome).await;
+    outcome.unwrap_or_else(|| Err(format!("timed out waiting for {address}")))
 }

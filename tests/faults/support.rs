@@ -7,13 +7,14 @@ use quorate_testkit::convergence::wait_until_converged;
 use quorate_testkit::load::{Load, LoadOptions};
 use quorate_testkit::netns::{NetnsCluster, NetnsConfig};
 use quorate_testkit::stable_leader::{LeaderCheck, with_stable_leader};
-use tokio::time::{sleep, timeout};
+use quorate_wait::Wait;
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const WAIT: Wait = Wait::new(LONG_TIMEOUT, Duration::from_millis(10));
 
 /// A machine stall this long may cause an election: the `lan` profile's election timeout is at least 80 ms.
 const STALL_LIMIT: Duration = Duration::from_millis(60);
@@ -73,18 +74,9 @@ impl TestCluster {
 
     /// Waits until all of `hosts` know a leader other than `old`, and returns its host.
     pub(crate) async fn wait_for_new_leader(&self, old: usize, hosts: &[usize]) -> usize {
-        let waiting = async {
-            loop {
-                // At first the replicas still report the old leader.
-                match self.ready(hosts).await {
-                    leader if leader == old => sleep(Duration::from_millis(10)).await,
-                    leader => return leader,
-                }
-            }
-        };
-        timeout(LONG_TIMEOUT, waiting)
-            .await
-            .expect("the leader is replaced in time")
+        // At first the replicas still report the old leader.
+        let new = async || Some(self.ready(hosts).await).filter(|leader| *leader != old);
+        WAIT.until("the leader is replaced", new).await
     }
 
     pub(crate) async fn start_workload(&self) -> Load {
@@ -115,30 +107,17 @@ impl TestCluster {
         what: &str,
         check: impl Fn(&v1::StatusResponse) -> bool,
     ) {
-        let polling = async {
-            while !check(&self.status(host, LONG_TIMEOUT).await.unwrap()) {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(LONG_TIMEOUT, polling)
-            .await
-            .unwrap_or_else(|_| panic!("waited too long until {what}"));
+        let holds = async || check(&self.status(host, LONG_TIMEOUT).await.unwrap());
+        WAIT.until(what, holds).await;
     }
 
     pub(crate) async fn wait_for_health(&self, host: usize, expected: ServingStatus) {
         let mut health = HealthClient::new(self.channel(host));
-        let polling = async {
-            loop {
-                let response = health.check(HealthCheckRequest::default()).await;
-                if response.is_ok_and(|response| response.get_ref().status() == expected) {
-                    return;
-                }
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(LONG_TIMEOUT, polling)
-            .await
-            .unwrap_or_else(|_| panic!("waited too long until replica {host} is {expected:?}"));
+        WAIT.until(&format!("replica {host} is {expected:?}"), async || {
+            let response = health.check(HealthCheckRequest::default()).await;
+            response.is_ok_and(|response| response.get_ref().status() == expected)
+        })
+        .await;
     }
 
     /// Returns a plain channel to one replica, without failover.

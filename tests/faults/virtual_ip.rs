@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Test;
-use crate::support::{LONG_TIMEOUT, TestCluster, lan_config, with_cluster};
+use crate::support::{TestCluster, WAIT, lan_config, with_cluster};
 
 pub(crate) const TESTS: &[Test] = &[
     ("virtual_ips_move_and_are_announced", move_and_announce),
@@ -102,17 +102,9 @@ fn vip_count(cluster: &TestCluster, host: usize) -> usize {
         .count()
 }
 
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < LONG_TIMEOUT, "timed out waiting until {what}");
-        sleep(Duration::from_millis(10));
-    }
-}
-
 /// Waits until `to` has the addresses, and checks that `from` never has one at the same time.
 fn wait_for_move(cluster: &TestCluster, from: usize, to: usize) {
-    wait_until("the addresses have moved", || {
+    WAIT.block_until("the addresses have moved", || {
         let count = vip_count(cluster, to);
         assert!(
             count == 0 || vip_count(cluster, from) == 0,
@@ -131,7 +123,7 @@ fn wait_until_served() {
         Ok(response.contains("200 OK"))
     };
     for vip in VIPS {
-        wait_until("the holder responds", || is_active(vip).unwrap_or(false));
+        WAIT.block_until("the holder responds", || is_active(vip).unwrap_or(false));
     }
 }
 
@@ -165,7 +157,7 @@ fn move_and_announce() {
         let link = ip(cluster, 1, "-brief link show eth0");
         let mac = link.split_whitespace().nth(2).unwrap();
         for vip in VIPS {
-            wait_until("the client has the new MAC", || {
+            WAIT.block_until("the client has the new MAC", || {
                 client_ip(&format!("neighbour show {vip}")).contains(mac)
             });
         }
@@ -216,7 +208,7 @@ fn expire() {
         holder.signal(Signal::STOP);
         kill_process(watchdog_of(&holder), Signal::KILL).unwrap();
         drop(holder);
-        wait_until("the addresses expire", || vip_count(cluster, 0) == 0);
+        WAIT.block_until("the addresses expire", || vip_count(cluster, 0) == 0);
     });
 }
 
@@ -254,7 +246,7 @@ fn start_up() {
         assert_eq!(vip_count(cluster, 1), VIPS.len(), "{error}");
         output(on_host(cluster, 1).args(["sh", "-ec", error.split('`').nth(1).unwrap()]));
         let _standby = Supervisor::start(cluster, 1);
-        wait_until("the standby removes the addresses", || vip_count(cluster, 1) == 0);
+        WAIT.block_until("the standby removes the addresses", || vip_count(cluster, 1) == 0);
     });
 }
 
@@ -276,19 +268,19 @@ fn move_on_carrier_loss() {
             Supervisor::spawn(cluster, host, flags, &["--priority", priority])
         });
         let holders = || [0, 1].map(|host| eth1_has(cluster, host, "192.0.2.10"));
-        wait_until("host 0 has the address", || holders() == [true, false]);
+        WAIT.block_until("host 0 has the address", || holders() == [true, false]);
         ip(cluster, 0, "link set wire down");
-        wait_until("host 1 has the address", || holders() == [false, true]);
+        WAIT.block_until("host 1 has the address", || holders() == [false, true]);
         // Host 0 has the higher priority but no carrier. If it were eligible, it would preempt within 3 s.
         let deadline = Instant::now() + Duration::from_secs(3);
         while Instant::now() < deadline {
             assert!(!eth1_has(cluster, 0, "192.0.2.10"));
         }
         ip(cluster, 0, "link set wire up");
-        wait_until("the address is back", || holders() == [true, false]);
+        WAIT.block_until("the address is back", || holders() == [true, false]);
         ip(cluster, 1, "address add 192.0.2.2/24 dev eth1");
         ip(cluster, 1, "address add 192.0.2.10/24 dev eth1");
-        wait_until("the standby removes the address", || holders() == [true, false]);
+        WAIT.block_until("the standby removes the address", || holders() == [true, false]);
     });
 }
 
@@ -306,15 +298,15 @@ fn removal_keeps_other_addresses() {
             "--role a --vip 192.0.2.10/24 --vip fd78::1/64 --interface eth1",
             &[],
         );
-        wait_until("role a is held", || eth1_has(cluster, 0, "fd78::1"));
+        WAIT.block_until("role a is held", || eth1_has(cluster, 0, "fd78::1"));
         let _second = Supervisor::spawn(cluster, 0, "--role b --vip fd78::2/64 --interface eth1", &[]);
-        wait_until("role b is held", || eth1_has(cluster, 0, "fd78::2"));
+        WAIT.block_until("role b is held", || eth1_has(cluster, 0, "fd78::2"));
         assert!(!ip(cluster, 0, "address show dev eth1").contains("noprefixroute"));
 
         // The host's own address is added after the virtual IP, so Linux treats it as a secondary address.
         ip(cluster, 0, "address add 192.0.2.1/24 dev eth1");
         first.signal(Signal::TERM);
-        wait_until("role a is released", || {
+        WAIT.block_until("role a is released", || {
             !eth1_has(cluster, 0, "192.0.2.10") && !eth1_has(cluster, 0, "fd78::1")
         });
         assert!(eth1_has(cluster, 0, "192.0.2.1"));
@@ -332,8 +324,8 @@ fn restore() {
         let flags = "--role vip --vip 192.0.2.10/24 --interface eth1";
         let _holder = Supervisor::spawn(cluster, 0, flags, &hook);
         let has_route = || ip(cluster, 0, "route show").contains("203.0.113.0/24");
-        wait_until("the hook has added the route", has_route);
+        WAIT.block_until("the hook has added the route", has_route);
         ip(cluster, 0, "address del 192.0.2.10/24 dev eth1");
-        wait_until("the route is back", has_route);
+        WAIT.block_until("the route is back", has_route);
     });
 }

@@ -208,6 +208,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate",
         ],
     ),
+    ("quorate-wait", &[]),
     // The test crates may depend on any workspace crate.
     ("quorate-testkit", &["*"]),
     ("quorate-fuzz", &["*"]),

@@ -9,8 +9,8 @@ use quorate_client::{Client, Error, v1};
 use tokio::time::sleep;
 
 use crate::support::{
-    LONG_TIMEOUT, TestCluster, binlog_row_counts, create_collection, create_index, insert_and_flush,
-    list_segments, wait_until,
+    LONG_TIMEOUT, TestCluster, WAIT, binlog_row_counts, create_collection, create_index, insert_and_flush,
+    list_segments,
 };
 use crate::worker_logs::reported_rows;
 use crate::worker_process::{WorkerLog, now_ns, time_between};
@@ -187,7 +187,7 @@ impl ObservedCollection {
     /// Waits until the balancer is moving an assignment from another query node to this one.
     pub(super) async fn wait_for_move_to(&self, name: &str) {
         let is_incoming = |work: &v1::Explanation| work.standing() == Standing::Moving && work.next == name;
-        wait_until(async || {
+        WAIT.until("the work is done", async || {
             let assignments = self.client.workers().assignments_all(&query_node(name));
             let assignments: Vec<v1::WorkAssignment> = assignments.try_collect().await.unwrap();
             for work in assignments.into_iter().filter_map(|assignment| assignment.work) {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use quorate_local::Process;
 
-use crate::support::{TestCluster, wait_for_exit, wait_until};
+use crate::support::{TestCluster, WAIT, wait_for_exit};
 use crate::worker_logs::overlapping_holders;
 use crate::worker_process::{Worker, WorkerLog, now_ns};
 use collection::ObservedCollection;
@@ -119,7 +119,8 @@ async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
     let killed_ns = crash_and_restart(leader).await;
     // Wait until the new node logs that it loaded ("took") an assignment after the leader was killed.
     while workers.running.get_mut("query-5").unwrap().wait_for("took").await < killed_ns {}
-    wait_until(async || collection.is_balanced().await).await;
+    WAIT.until("a balance", async || collection.is_balanced().await)
+        .await;
     collection
         .wait_until_served("the leader was killed during rebalancing", killed_ns)
         .await;

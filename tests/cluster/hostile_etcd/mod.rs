@@ -32,9 +32,7 @@ use self::raw::{
     HTTP2_PREFACE, connect_and_send, encode_call, frame, length_delimited, max_window_frames, nested_txn,
     raw_call,
 };
-use crate::support::{
-    LONG_TIMEOUT, STALL_LIMIT, TestCluster, run_with_stable_leader, short_keepalive, wait_until,
-};
+use crate::support::{LONG_TIMEOUT, STALL_LIMIT, TestCluster, WAIT, run_with_stable_leader, short_keepalive};
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
     PutRequest {
@@ -299,11 +297,16 @@ fn keepalive_and_lock_floods_do_not_starve_other_clients() {
                 count_only: true,
                 ..range_request("wanted/")
             };
-            wait_until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 301)
-                .await;
+            WAIT.until("301 keys", async || {
+                with_timeout(keys.range(all())).await.unwrap().into_inner().count == 301
+            })
+            .await;
             good_client.assert_served().await;
             waiting.iter().for_each(JoinHandle::abort);
-            wait_until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 1).await;
+            WAIT.until("one key", async || {
+                with_timeout(keys.range(all())).await.unwrap().into_inner().count == 1
+            })
+            .await;
             memory.assert_peak_growth_below(300);
             good_client.stop_and_check().await;
         })

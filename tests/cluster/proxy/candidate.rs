@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 use super::process::{Proxy, channel, free_address};
 use super::{get, put, range, receive, watch};
-use crate::support::{QUORATE_BIN, wait_until};
+use crate::support::{QUORATE_BIN, WAIT};
 
 pub(super) const FENCE_TTL: Duration = Duration::from_secs(3);
 /// It is longer than any test waits, so a takeover proves that the lease ended early.
@@ -159,8 +159,12 @@ impl Candidate {
             seeds,
             &arguments[usize::from(!options.is_fenced)..],
         );
-        wait_until(async || get(&direct, &session).await.is_some()).await;
-        wait_until(async || get(&direct, role).await.is_some()).await;
+        WAIT.until("the session's key", async || {
+            get(&direct, &session).await.is_some()
+        })
+        .await;
+        WAIT.until("the role's key", async || get(&direct, role).await.is_some())
+            .await;
         let key = get(&direct, &session).await.unwrap();
         Self {
             proxy,

@@ -12,7 +12,7 @@ use super::process::{Proxy, channel, free_address, send_http};
 use super::traffic::Traffic;
 use super::{current_replica, get, pause_current_replica, put, receive, watch, with_headers};
 use crate::support::{
-    LONG_TIMEOUT, QUORATE_BIN, TestCluster, kill, terminate, test_dir, wait_for_exit, wait_until,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, kill, terminate, test_dir, wait_for_exit,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,7 +183,10 @@ mod upgrade {
         {
             terminate(process).await;
             cluster.restart(process).await;
-            wait_until(async || proxy.current_replica_id().await != old.node().0).await;
+            WAIT.until("another replica", async || {
+                proxy.current_replica_id().await != old.node().0
+            })
+            .await;
         }
         let traffic = Traffic::start(&proxy).await;
         terminate(old).await;

@@ -20,7 +20,7 @@ use super::process::{Proxy, channel, free_address};
 use super::program::is_running;
 use super::{get, put, receive, watch, with_headers};
 use crate::disaster::{path_text, replica_list, restore, run_for_json, run_quorate};
-use crate::support::{TestCluster, kill, test_dir, wait_until};
+use crate::support::{TestCluster, WAIT, kill, test_dir};
 
 const SIGKILL_EXIT_CODE: Option<i32> = Some(128 + 9);
 
@@ -69,7 +69,8 @@ async fn the_program_cannot_run_when_its_standby_takes_over_whichever_process_fa
             _ => active.watchdog(),
         };
         kill_process(pid, signal).unwrap();
-        wait_until(async || standby.is_active().await).await;
+        WAIT.until("the takeover", async || standby.is_active().await)
+            .await;
         assert!(!active.can_run() && !can_run(child), "{role}");
         active.proxy.signal(Signal::CONT);
         let code = SIGKILL_EXIT_CODE.filter(|_| (victim, signal) != ("proxy", Signal::KILL));
@@ -98,14 +99,15 @@ async fn each_way_of_waiting_replaces_only_the_program_that_it_waits_for() {
             let active = Candidate::start(seeds, options).await;
             let standby = Candidate::start(seeds, Options { is_fenced, ..options }).await;
             active.proxy.signal(Signal::STOP);
-            wait_until(async || standby.is_active().await).await;
+            WAIT.until("the takeover", async || standby.is_active().await)
+                .await;
             assert!(!active.can_run(), "{role}");
         }))
         .await;
     }
     assert!(!lone.can_run());
     lone.proxy.signal(Signal::CONT);
-    wait_until(async || lone.can_run()).await;
+    WAIT.until("it can run", async || lone.can_run()).await;
     assert!(lone.is_active().await);
 }
 
@@ -128,7 +130,8 @@ async fn nothing_ends_when_all_candidates_or_the_whole_store_are_paused() {
             .rev()
             .try_for_each(|pid| kill_process(*pid, Signal::CONT))
             .unwrap();
-        wait_until(async || active.can_run() && standby.can_run()).await;
+        WAIT.until("both can run", async || active.can_run() && standby.can_run())
+            .await;
         // Let the watchdogs finish resuming, and the proxies see responses to their pings.
         sleep(FENCE_TTL / 2).await;
     }
@@ -138,14 +141,17 @@ async fn nothing_ends_when_all_candidates_or_the_whole_store_are_paused() {
     replica.pause().unwrap();
     for _ in 0..2 {
         for pid in [active.program, child, standby.program] {
-            wait_until(async || !can_run(pid)).await;
+            WAIT.until("it cannot run", async || !can_run(pid)).await;
             kill_process(pid, Signal::CONT).unwrap();
         }
     }
     sleep(FENCE_TTL).await;
     assert_eq!(active.proxy.metric("program_suspended").await, 1);
     replica.resume().unwrap();
-    wait_until(async || active.can_run() && can_run(child) && standby.can_run()).await;
+    WAIT.until("all can run", async || {
+        active.can_run() && can_run(child) && standby.can_run()
+    })
+    .await;
     kill_process(active.watchdog(), Signal::CONT).unwrap();
     assert!(active.is_active().await);
 }
@@ -167,11 +173,12 @@ async fn a_suspended_program_is_killed_with_its_proxy_or_after_twice_its_ttl() {
     }
     cluster.processes()[0].pause().unwrap();
     for (signal, candidate) in &candidates {
-        wait_until(async || !candidate.can_run()).await;
+        WAIT.until("it cannot run", async || !candidate.can_run()).await;
         candidate.proxy.signal(*signal);
     }
     for (_, candidate) in &candidates {
-        wait_until(async || !is_running(candidate.program)).await;
+        WAIT.until("the program ends", async || !is_running(candidate.program))
+            .await;
     }
     assert_eq!(candidates[0].1.proxy.exited().await.code(), SIGKILL_EXIT_CODE);
 }
@@ -281,7 +288,10 @@ async fn lease_that_the_program_revokes_or_lets_expire_does_not_kill_it() {
         .unwrap();
     let token = login(channel.clone(), "root").await;
     let headers = [("token", token.as_str())];
-    wait_until(async || !lease_exists(direct, expiring, &headers).await).await;
+    WAIT.until("the lease expires", async || {
+        !lease_exists(direct, expiring, &headers).await
+    })
+    .await;
     sleep(FENCE_TTL).await;
     assert!(lease_exists(direct, kept, &headers).await);
     std::fs::write(stop, "").unwrap();
@@ -302,7 +312,8 @@ async fn a_restore_that_brings_its_lease_back_kills_the_program() {
     assert!(lease_exists(&seeds[0], fenced.lease, &[]).await);
 
     let successor = Candidate::start(&seeds, FENCED).await;
-    wait_until(async || successor.is_active().await).await;
+    WAIT.until("the takeover", async || successor.is_active().await)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -318,7 +329,7 @@ async fn a_lease_stays_fenced_if_its_revocation_fails() {
             .is_err()
     );
     cluster.processes()[0].pause().unwrap();
-    wait_until(async || !fenced.can_run()).await;
+    WAIT.until("it cannot run", async || !fenced.can_run()).await;
 }
 
 /// Waits until the metric and the command agree on `want`.
@@ -327,7 +338,7 @@ async fn wait_for_standby(seed: &str, active: &Candidate, want: bool) {
         r#"{{"lease":"{:x}","fence_ttl_ms":3000,"has_standby":{want},"keys":["active","#,
         active.lease
     );
-    wait_until(async || {
+    WAIT.until("the standby's state", async || {
         let listed = || run_quorate(&["fence", "list", "--seeds", seed, "--output", "json"]).stdout;
         active.proxy.metric("program_has_standby").await == u64::from(want)
             && String::from_utf8_lossy(&listed()).contains(&row)
@@ -369,6 +380,7 @@ async fn a_declared_standby_counts_only_after_it_has_read_the_key_and_while_it_r
     sleep(FENCE_TTL + FENCE_TTL / 3).await;
     assert!(active.is_active().await);
     kill_process(standby.program, Signal::CONT).unwrap();
-    wait_until(async || standby.is_active().await).await;
+    WAIT.until("the takeover", async || standby.is_active().await)
+        .await;
     assert!(!active.can_run());
 }

@@ -22,7 +22,7 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use super::candidate::{Candidate, FENCED, Options};
 use super::process::{Proxy, channel};
 use super::{get, pause_current_replica, put, receive};
-use crate::support::{TestCluster, wait_until};
+use crate::support::{TestCluster, WAIT};
 
 const TTL_S: i64 = 600;
 /// A lease is revoked early only if its keepalive stream was open for a second. This adds a margin.
@@ -55,7 +55,8 @@ pub(super) async fn lease_exists(address: &str, lease: i64) -> bool {
 }
 
 async fn wait_until_revoked(address: &str, lease: i64) {
-    wait_until(async || !lease_exists(address, lease).await).await;
+    WAIT.until("the lease ends", async || !lease_exists(address, lease).await)
+        .await;
 }
 
 /// Keeps a lease on a connection of its own, which closes when this is dropped.

@@ -8,7 +8,7 @@ use quorate_api::v3lockpb::{LockRequest, UnlockRequest};
 use super::leases::grant_with_key;
 use super::process::Proxy;
 use super::{get, pause_current_replica, receive};
-use crate::support::{LONG_TIMEOUT, TestCluster, wait_until};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_keep_their_order_and_a_resumed_replica_releases_no_lock() {
@@ -22,12 +22,18 @@ async fn waiters_keep_their_order_and_a_resumed_replica_releases_no_lock() {
         calls.push(tokio::spawn(async move {
             locks.lock(LockRequest { name, lease }).await
         }));
-        wait_until(async || get(&channel, &format!("lock/{lease}")).await.is_some()).await;
+        WAIT.until("the lock's key", async || {
+            get(&channel, &format!("lock/{lease}")).await.is_some()
+        })
+        .await;
     }
     let [first, second, cancelled, last] = calls.try_into().unwrap();
     let paused = pause_current_replica(&cluster, &proxy).await;
     cancelled.abort();
-    wait_until(async || get(&channel, "lock/3").await.is_none()).await;
+    WAIT.until("the key is gone", async || {
+        get(&channel, "lock/3").await.is_none()
+    })
+    .await;
     assert!(!second.is_finished());
 
     let mut locks = LockClient::new(channel.clone());
@@ -69,7 +75,10 @@ async fn an_observer_sees_each_value_once() {
     assert_eq!(receive(&mut observer).await.kv.unwrap().value, "first");
 
     pause_current_replica(&cluster, &proxy).await;
-    wait_until(async || proxy.metric("resumed_streams_total").await > 0).await;
+    WAIT.until("a resumed stream", async || {
+        proxy.metric("resumed_streams_total").await > 0
+    })
+    .await;
     let proclamation = ProclaimRequest {
         leader: leader.clone(),
         value: "second".into(),

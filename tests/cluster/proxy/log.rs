@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::process::{channel, free_address, send_http};
 use super::put;
-use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, wait_until};
+use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_proxy_serves_while_its_log_is_full_or_closed() {
@@ -33,7 +33,10 @@ async fn the_proxy_serves_while_its_log_is_full_or_closed() {
             .spawn()
             .unwrap();
         let serves = async {
-            wait_until(async || send_http(&probes, "GET /readyz", "").await.contains(" 200 ")).await;
+            WAIT.until("readiness", async || {
+                send_http(&probes, "GET /readyz", "").await.contains(" 200 ")
+            })
+            .await;
             KvClient::new(channel(&address)).put(put("key")).await.unwrap();
         };
         timeout(LONG_TIMEOUT, serves).await.unwrap();

@@ -148,7 +148,9 @@ impl MemoryNetwork {
             standby_for: Vec::new(),
         };
         let proxy = Proxy::start_on(Arc::new(self.clone()), settings).await.unwrap();
-        crate::support::wait_until(async || self.metric("ready").await == 1).await;
+        crate::support::WAIT
+            .until("readiness", async || self.metric("ready").await == 1)
+            .await;
         sleep(Duration::from_secs(3)).await;
         proxy
     }

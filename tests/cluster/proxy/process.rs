@@ -4,12 +4,13 @@
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use quorate_wait::Wait;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
@@ -86,14 +87,9 @@ impl Proxy {
 
     pub(crate) async fn wait_for_readiness(&self, is_ready: bool) {
         let status = if is_ready { " 200 " } else { " 503 " };
-        let waiting = async {
-            while !send_http(&self.address, "GET /readyz", "").await.contains(status) {
-                sleep(Duration::from_millis(10)).await;
-            }
-        };
-        timeout(LONG_TIMEOUT, waiting)
-            .await
-            .expect("the proxy's readiness changes");
+        let has_status = async || send_http(&self.address, "GET /readyz", "").await.contains(status);
+        let wait = Wait::new(LONG_TIMEOUT, Duration::from_millis(10));
+        wait.until("the proxy's readiness changes", has_status).await;
     }
 
     pub(crate) fn channel(&self) -> Channel {
@@ -118,17 +114,10 @@ impl Proxy {
 
     /// Waits until the proxy uses a replica other than `old`, and returns its id.
     pub(crate) async fn wait_for_switch_from(&self, old: u64) -> u64 {
-        let waiting = async {
-            loop {
-                match self.metric("replica").await {
-                    node if node == NO_REPLICA || node == old => sleep(Duration::from_millis(5)).await,
-                    node => return node,
-                }
-            }
-        };
-        timeout(LONG_TIMEOUT, waiting)
-            .await
-            .expect("the proxy uses another replica")
+        let other =
+            async || Some(self.metric("replica").await).filter(|node| ![NO_REPLICA, old].contains(node));
+        let wait = Wait::new(LONG_TIMEOUT, Duration::from_millis(5));
+        wait.until("the proxy uses another replica", other).await
     }
 
     pub(crate) fn pid(&self) -> Pid {

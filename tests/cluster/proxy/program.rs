@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::leases::{LeaseHolder, grant_with_key, lease_exists};
 use super::process::{Proxy, free_address};
-use crate::support::{TestCluster, test_dir, wait_until};
+use crate::support::{TestCluster, WAIT, test_dir};
 
 /// Arguments that make this test binary run only the test below, which keeps lease 1 alive at the address in
 /// the variable [`HOLDER_ADDRESS_VAR`]. The script `tests/full` skips that test by name.
@@ -44,7 +44,8 @@ async fn start_proxy_with_program(cluster: &TestCluster, directory: &Path) -> (P
     ]
     .concat();
     let proxy = Proxy::spawn(address, &cluster.seeds(), &arguments);
-    wait_until(async || lease_exists(&cluster.seeds()[0], 2).await).await;
+    WAIT.until("lease 2", async || lease_exists(&cluster.seeds()[0], 2).await)
+        .await;
     let pids = std::fs::read_to_string(pids).unwrap();
     let mut pids = pids
         .split_whitespace()
@@ -66,7 +67,8 @@ async fn only_the_leases_that_a_program_keeps_alive_end_with_it() {
     let _unrelated_holder = LeaseHolder::new(&proxy.address, 3).await;
     kill_process(program, Signal::KILL).unwrap();
     let killed = Instant::now();
-    wait_until(async || !lease_exists(direct, 1).await).await;
+    WAIT.until("lease 1 ends", async || !lease_exists(direct, 1).await)
+        .await;
     println!("the lease ended {:?} after the kill", killed.elapsed());
     assert!(!is_running(child), "the program's child outlived the lease");
     assert_eq!(proxy.exited().await.code(), Some(128 + 9));
@@ -80,7 +82,10 @@ async fn signals_are_forwarded_to_the_program_and_it_dies_with_the_proxy() {
         let (mut proxy, program, child) = start_proxy_with_program(&cluster, directory.path()).await;
         proxy.signal(signal);
         assert_eq!(proxy.exited().await.code(), code);
-        wait_until(async || !is_running(program) && !is_running(child)).await;
+        WAIT.until("both processes end", async || {
+            !is_running(program) && !is_running(child)
+        })
+        .await;
         assert_eq!(lease_exists(&cluster.seeds()[0], 1).await, signal == Signal::KILL);
     }
 }

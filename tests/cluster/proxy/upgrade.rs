@@ -10,7 +10,7 @@ use super::candidate::{Candidate, FENCED, Options};
 use super::pause_current_replica;
 use super::process::{Proxy, free_address};
 use super::traffic::Traffic;
-use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, terminate, test_dir, wait_until};
+use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, terminate, test_dir};
 
 /// `None` for the releases that had no proxy.
 fn released_binary() -> Option<String> {
@@ -60,7 +60,8 @@ async fn a_standby_takes_over_early_in_any_mix_of_releases() {
         let active = Candidate::start(&cluster.seeds(), options(active)).await;
         let standby = Candidate::start(&cluster.seeds(), options(standby)).await;
         active.proxy.signal(Signal::STOP);
-        wait_until(async || standby.is_active().await).await;
+        WAIT.until("the takeover", async || standby.is_active().await)
+            .await;
         assert!(!active.can_run());
     }
 }

@@ -22,7 +22,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::auth::enable_auth;
-use crate::test_cluster::{CommandOutput, TIMEOUT, file_names, quorate, run, wait_until};
+use crate::test_cluster::{CommandOutput, TIMEOUT, WAIT, file_names, quorate, run};
 
 /// A working directory with a symlink named `etcd` to the `quorate` binary.
 struct EtcdHost(TempDir);
@@ -244,7 +244,8 @@ async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &EtcdHost
     let first = leader();
     let index = usize::try_from(first).unwrap() - 1;
     members[index] = None;
-    wait_until("a new leader is elected", async || leader() != first).await;
+    WAIT.until("a new leader is elected", async || leader() != first)
+        .await;
     let status = parse_json(&host.quorate(&format!("status {connection}")));
     // On a busy host, a timeout can start the election first.
     if std::env::var_os("TEST_HOST_IS_IDLE").is_some() {
@@ -287,7 +288,8 @@ async fn a_member_that_was_added_joins_an_existing_cluster() {
     let _b = host.start(&line).ready();
     assert_eq!(get(b_clients).await, "shared");
     let b = format!("b {} {}", url(b_peers), url(b_clients));
-    wait_until("b becomes a voter", async || voters(a_clients).await.contains(&b)).await;
+    WAIT.until("b becomes a voter", async || voters(a_clients).await.contains(&b))
+        .await;
 }
 
 #[tokio::test]

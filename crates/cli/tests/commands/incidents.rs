@@ -12,7 +12,7 @@ use quorate_api::etcdserverpb::{self as etcd, request_op, watch_request};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::test_cluster::{TestCluster, run, wait_until, words};
+use crate::test_cluster::{TestCluster, WAIT, run, words};
 
 const PAGE: &str = include_str!("../../../../docs/operate/troubleshooting.md");
 /// Every password and value.
@@ -238,7 +238,7 @@ async fn the_commands_of_the_manual_name_each_culprit() {
         &["name=lister", "127.0.0.1:"],
     );
     assert_eq!(look_up(&cluster, "Who changed a user").len(), 9);
-    wait_until("the lease expires", async || {
+    WAIT.until("the lease expires", async || {
         logs(&cluster).contains("quorate::expiry")
     })
     .await;
@@ -262,7 +262,8 @@ async fn the_settings_extend_the_log_to_every_write_and_a_replay_logs_nothing() 
     process.terminate().unwrap();
     process.exited().await;
     process.start().unwrap();
-    wait_until("the replica is back", async || process.is_ready().await).await;
+    WAIT.until("the replica is back", async || process.is_ready().await)
+        .await;
     let (logs, slow) = (logs(&cluster), look_up(&cluster, "Which request is slow"));
     for subject in ["pool=shards key=eu-1", "name=books"] {
         let writes = logs
@@ -283,7 +284,7 @@ async fn a_session_that_one_of_the_same_name_replaces_is_logged_with_both_client
         let worker = quorate_client::Worker::pool(&client, "shards", "twin");
         workers.push((worker.start(async |_| Ok(())).await.unwrap(), client));
     }
-    wait_until("the line is written", async || {
+    WAIT.until("the line is written", async || {
         logs(&cluster).contains("quorate::expiry")
     })
     .await;

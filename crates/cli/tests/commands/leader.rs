@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::test_cluster::{TestCluster, wait_until};
+use crate::test_cluster::{TestCluster, WAIT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_shown_and_transferred() {
@@ -50,7 +50,7 @@ async fn priorities_move_the_leadership_and_are_shown() {
     assert!(status.contains("\npriority a=2, b=0, c=-1\n"), "{status}");
     assert_eq!(cluster.json(&["status"])["replicas"][2]["leader_priority"], -1);
 
-    wait_until("a leads", async || {
+    WAIT.until("a leads", async || {
         cluster.json(&["leader", "show"])["name"] == "a"
     })
     .await;

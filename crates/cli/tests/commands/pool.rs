@@ -8,7 +8,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::sick_workers::assert_page_has;
-use crate::test_cluster::{TIMEOUT, TestCluster, wait_until, words};
+use crate::test_cluster::{TIMEOUT, TestCluster, WAIT, words};
 
 /// Longer than any test, so that only something other than the TTL can move an item.
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -21,7 +21,7 @@ async fn serve(item: Item) -> Result<(), HandlerError> {
 
 async fn wait_for_owners(client: &Client, pool: &str, want: &[&str]) -> Vec<v1::PoolItem> {
     let mut items = Vec::new();
-    wait_until("the items have their owners", async || {
+    WAIT.until("the items have their owners", async || {
         items = client.pool(pool).list().await.unwrap();
         let ready = items
             .iter()
@@ -100,7 +100,7 @@ async fn items_are_balanced_drained_and_repaired() {
     assert_eq!(b.drain(TIMEOUT).await.unwrap(), 0);
 
     run("pool put p k0 bad");
-    wait_until("the panic is listed", async || {
+    WAIT.until("the panic is listed", async || {
         run("pool items p").contains("the handler panicked: a bad payload")
     })
     .await;
@@ -116,7 +116,7 @@ async fn items_are_balanced_drained_and_repaired() {
         run(&format!("pool delete p k{key}"));
     }
     a.close().await.unwrap();
-    wait_until("the pool is gone", async || {
+    WAIT.until("the pool is gone", async || {
         client.pools().await.unwrap().is_empty()
     })
     .await;
@@ -155,7 +155,7 @@ async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_stric
         .kill()
         .unwrap();
     wait_for_owners(&client, "plain", &["other"]).await;
-    wait_until("the lone worker's session ends", async || {
+    WAIT.until("the lone worker's session ends", async || {
         client.pool("alone").list().await.unwrap()[0].owner.is_empty()
     })
     .await;
@@ -309,12 +309,12 @@ async fn crashes_and_missing_standbys_are_shown_and_the_policy_sets_the_worst_it
             pending()
         });
         let worker = worker.await.unwrap();
-        wait_until("the item loads", async || {
+        WAIT.until("the item loads", async || {
             json("pool items p")["state"] == "loading"
         })
         .await;
         drop(worker);
-        wait_until("the crash is counted", async || {
+        WAIT.until("the crash is counted", async || {
             json("pool items p")["crashes"] == crashes
         })
         .await;
@@ -335,7 +335,7 @@ async fn crashes_and_missing_standbys_are_shown_and_the_policy_sets_the_worst_it
         json("pool policy p --set-aside-after-crashes 2")["set_aside_after_crashes"],
         2
     );
-    wait_until("the item is set aside", async || {
+    WAIT.until("the item is set aside", async || {
         json("pool list")["set_aside"] == 1
     })
     .await;
@@ -380,7 +380,7 @@ async fn with_prepared_updates_the_old_payload_runs_until_a_new_one_has_loaded()
 
     json("pool put p k bad");
     let table = || cluster.succeeds(&words("pool items p"));
-    wait_until("the error is listed", async || {
+    WAIT.until("the error is listed", async || {
         table().contains("a copy failed: the handler panicked")
     })
     .await;

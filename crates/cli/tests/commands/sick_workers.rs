@@ -4,12 +4,15 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_client::{Client, HandlerError, Progress, Worker, v1};
+use quorate_wait::Wait;
 use tokio::time::timeout;
 
 use crate::test_cluster::{TIMEOUT, TestCluster};
+
+const WAIT: Wait = Wait::new(TIMEOUT, Duration::from_millis(200));
 
 /// A data node that fails the shards from `first_bad` on while `broken` is set.
 async fn data_node(client: &Client, name: &str, first_bad: u32, broken: &Arc<AtomicBool>) -> Worker {
@@ -24,14 +27,6 @@ async fn data_node(client: &Client, name: &str, first_bad: u32, broken: &Arc<Ato
         })
     });
     builder.start().await.unwrap()
-}
-
-async fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !condition() {
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
 }
 
 pub(crate) fn assert_page_has(cluster: &TestCluster, path: &str, texts: &[&str]) {
@@ -52,7 +47,8 @@ async fn a_sick_worker_is_shown_with_its_error_until_it_is_repaired() {
     let bad = data_node(&client, "bad", 0, &broken).await;
     cluster.create_collection("books", &["--shards", "4"]);
     let list = || cluster.json_rows(&["workers", "list"]);
-    wait_for("a sick worker", || list()[1]["sick"].is_array()).await;
+    WAIT.until("a sick worker", async || list()[1]["sick"].is_array())
+        .await;
     assert!(list()[0]["sick"].is_null());
     assert_eq!(list()[1]["state"], "working");
     assert_eq!(list()[1]["sick"][0]["why"], "wrong password");
@@ -66,7 +62,7 @@ async fn a_sick_worker_is_shown_with_its_error_until_it_is_repaired() {
     assert_page_has(&cluster, "/console.json", &["A worker is sick", "wrong password"]);
 
     broken.store(false, Ordering::Relaxed);
-    wait_for("its return", || {
+    WAIT.until("its return", async || {
         list()[1]["sick"].is_null() && !bad.held().is_empty()
     })
     .await;
@@ -85,7 +81,7 @@ async fn work_that_fails_everywhere_is_listed_and_retried() {
     let set_aside = || cluster.json_rows(&["workers", "retry", "--dry-run", "--collection", "books"]);
     // Only the successes of other work show that this is not an outage.
     let mut others = 0;
-    wait_for("work that is set aside", || {
+    WAIT.until("work that is set aside", async || {
         others += 1;
         cluster.create_collection(&format!("other{others}"), &["--shards", "4"]);
         !set_aside().is_empty()
@@ -110,7 +106,7 @@ async fn work_that_fails_everywhere_is_listed_and_retried() {
     assert_eq!(cluster.json(&["workers", "retry"])["retried"], 1);
 
     broken.store(false, Ordering::Relaxed);
-    wait_for("all shards", || {
+    WAIT.until("all shards", async || {
         let held = workers.iter().flat_map(Worker::held);
         held.filter(|held| held.work.unwrap().collection_id == books)
             .count()
@@ -132,7 +128,7 @@ async fn a_take_outlasts_its_deadline_only_while_it_reports_progress() {
     // Until the leader has committed their reports, the channels count as a queue, which a new node may share freely.
     let is_held = |row: &serde_json::Value| row["standing"] == "held";
     for name in ["books", "films"] {
-        wait_for("all shards", || {
+        WAIT.until("all shards", async || {
             cluster
                 .json_rows(&["explain", name])
                 .into_iter()

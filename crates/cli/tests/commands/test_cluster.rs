@@ -2,23 +2,17 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_local::{Cluster, ClusterConfig};
+use quorate_wait::Wait;
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// The timeout of every wait in these tests. It is far longer than any step takes.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const WAIT: Wait = Wait::new(TIMEOUT, Duration::from_millis(50));
 const DEADLINE_MS: &str = "60000"; // Long enough for a slow machine.
-
-pub(crate) async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !condition().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
 
 pub(crate) struct TestCluster {
     pub(crate) local: Cluster,

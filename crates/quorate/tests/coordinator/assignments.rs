@@ -13,7 +13,7 @@ use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_client::{Client, Worker, WorkerBuilder, WorkerState};
 use quorate_coordinator::{WorkKind, WorkerKind};
 
-use crate::cluster::{Cluster, collection, malformed_field, wait_for, wait_until};
+use crate::cluster::{Cluster, WAIT, collection, malformed_field};
 use crate::sessions::{SessionStream, new_session, resume};
 
 /// The channels that workers hold, each with its worker's name, and the number of assignments so far.
@@ -79,7 +79,7 @@ async fn create_collections(client: &Client, count: usize) {
 }
 
 async fn wait_until_holds(held: &HeldChannels, worker: &str, channels: usize) {
-    wait_until(&format!("{worker} has {channels} channels"), || {
+    WAIT.until(&format!("{worker} has {channels} channels"), async || {
         held.count(worker) == channels
     })
     .await;
@@ -121,7 +121,8 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     assert_eq!(drained.await.unwrap().unwrap(), 0);
     assert_eq!(held.count("d2"), 0);
     // The last moves may still be in flight.
-    wait_until("d1 holds 10 channels", || d1.held().len() == 10).await;
+    WAIT.until("d1 holds 10 channels", async || d1.held().len() == 10)
+        .await;
     assert_eq!(held.count("d1"), 10);
     d1.close().await.unwrap();
     client.close().await;
@@ -159,11 +160,15 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
             .map(|state| state.failure)
             .filter(|failure| !failure.is_empty())
     };
-    assert_eq!(wait_for("a failure is recorded", failure).await, "out of memory");
-    wait_until("the channel is held", || worker.held().len() == 1).await;
+    assert_eq!(
+        WAIT.until("a failure is recorded", failure).await,
+        "out of memory"
+    );
+    WAIT.until("the channel is held", async || worker.held().len() == 1)
+        .await;
     assert_eq!(*tries.lock().unwrap(), 3);
     assert!(worker.lost(worker.held()[0].work.as_ref().unwrap(), "the disk is gone"));
-    wait_until("the channel is held again", || {
+    WAIT.until("the channel is held again", async || {
         *tries.lock().unwrap() == 4 && worker.held().len() == 1
     })
     .await;

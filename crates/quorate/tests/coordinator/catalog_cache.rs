@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_api::v1;
 use quorate_client::{Catalog, CatalogCollection, Client, Worker};
 
-use crate::cluster::{Cluster, collection, wait_for, with_timeout};
+use crate::cluster::{Cluster, WAIT, collection, with_timeout};
 
 async fn query_node(client: &Client, name: &str) -> Worker {
     let worker = Worker::builder(client, v1::WorkerKind::QueryNode, name, format!("{name}:21123"));
@@ -115,18 +115,19 @@ async fn the_cache_stays_current_when_the_raft_leader_and_a_query_node_stop() {
     assert!(cached.is_some_and(|cached| !cached.is_searchable() && cached.is_loaded(7)));
 
     let (q1, q2) = (query_node(&client, "q1").await, query_node(&client, "q2").await);
-    let cached = wait_for("both query nodes lead shards", || async {
-        let cached = cached_if_current(&client, &catalog, "books").await?;
-        (shard_leaders(&cached, "q1") == (4, true)).then_some(cached)
-    })
-    .await;
+    let cached = WAIT
+        .until("both query nodes lead shards", || async {
+            let cached = cached_if_current(&client, &catalog, "books").await?;
+            (shard_leaders(&cached, "q1") == (4, true)).then_some(cached)
+        })
+        .await;
     assert!(cached.is_searchable());
 
     // Stop the leader, which may also serve the cache's watch, and then a query node.
     let leader = cluster.leader().await;
     cluster.stop_replica(leader).await;
     drop(q1);
-    wait_for("q1 leads no shards any more", || async {
+    WAIT.until("q1 leads no shards any more", || async {
         let cached = cached_if_current(&client, &catalog, "books").await?;
         (shard_leaders(&cached, "q1") == (2, false)).then_some(())
     })

@@ -17,13 +17,15 @@ use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Stream};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
+use quorate_wait::Wait;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
 /// A timeout that only a hanging test reaches.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const WAIT: Wait = Wait::new(LONG_TIMEOUT, Duration::from_millis(5));
 
 /// A TCP network that binds ports in advance and hands them to the replicas, so no other test takes them.
 #[derive(Default)]
@@ -221,7 +223,10 @@ impl Cluster {
                 stale.image.feature_level() == FEATURE_LEVEL_MAX && stale.image.jobs().next().is_none()
             })
         };
-        wait_until("the feature level is raised", || self.running().all(is_upgraded)).await;
+        WAIT.until("the feature level is raised", async || {
+            self.running().all(is_upgraded)
+        })
+        .await;
     }
 
     /// Waits until all running replicas know the serving leader, and returns its number.
@@ -240,7 +245,8 @@ impl Cluster {
             };
             self.running().all(knows).then_some(leader)
         };
-        wait_for("every replica knows the leader", || async { agreed_leader() }).await
+        WAIT.until("every replica knows the leader", || async { agreed_leader() })
+            .await
     }
 
     pub(crate) async fn follower(&self) -> usize {
@@ -269,7 +275,10 @@ impl Cluster {
 
     pub(crate) async fn wait_until_leaderless(&self, number: usize) {
         let leadership = self.replica(number).leadership();
-        wait_until("there is no leader", || leadership.borrow().leader.is_none()).await;
+        WAIT.until("there is no leader", async || {
+            leadership.borrow().leader.is_none()
+        })
+        .await;
     }
 
     /// Returns the new leader's number.
@@ -301,25 +310,6 @@ pub(crate) fn channel(address: &str) -> Channel {
     Endpoint::from_shared(format!("http://{address}"))
         .unwrap()
         .connect_lazy()
-}
-
-/// Calls `poll` until it returns a value.
-pub(crate) async fn wait_for<T, F: Future<Output = Option<T>>>(what: &str, mut poll: impl FnMut() -> F) -> T {
-    let polling = async {
-        loop {
-            if let Some(value) = poll().await {
-                return value;
-            }
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(LONG_TIMEOUT, polling)
-        .await
-        .unwrap_or_else(|_| panic!("timed out waiting until {what}"))
-}
-
-pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    wait_for(what, || async { condition().then_some(()) }).await;
 }
 
 pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {

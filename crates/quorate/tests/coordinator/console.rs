@@ -11,7 +11,7 @@ use quorate_client::Worker;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, collection, rpc, wait_for};
+use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, collection, rpc};
 use crate::etcd;
 use crate::http::get;
 use crate::tls::TestCa;
@@ -23,7 +23,7 @@ async fn fetch_json(address: &str) -> Value {
 }
 
 async fn wait_for_json(address: &str, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    wait_for(what, || async {
+    WAIT.until(what, || async {
         Some(fetch_json(address).await).filter(&is_wanted)
     })
     .await
@@ -94,16 +94,17 @@ async fn one_replica_shows_all_members_a_failover_and_the_loss_of_quorum() {
 
     // Only the new leader knows the phases of the leader change, and only `other` gets requests.
     let address = cluster.http_address(viewer);
-    let status = wait_for("the reports of the peers arrive", || async {
-        let put = etcd::put("k", "");
-        rpc(KvClient::new(cluster.channel(other)).put(put)).await;
-        let status = fetch_json(address).await;
-        // A sample is an array of metric values for the graphs. Column 1 is the request rate.
-        let has_requests = |sample: &Value| sample[1].as_f64() > Some(0.0) && sample[4].is_u64();
-        let has_load = list(&member(&status, other)["samples"]).iter().any(has_requests);
-        (has_load && all_have_reported(&status)).then_some(status)
-    })
-    .await;
+    let status = WAIT
+        .until("the reports of the peers arrive", || async {
+            let put = etcd::put("k", "");
+            rpc(KvClient::new(cluster.channel(other)).put(put)).await;
+            let status = fetch_json(address).await;
+            // A sample is an array of metric values for the graphs. Column 1 is the request rate.
+            let has_requests = |sample: &Value| sample[1].as_f64() > Some(0.0) && sample[4].is_u64();
+            let has_load = list(&member(&status, other)["samples"]).iter().any(has_requests);
+            (has_load && all_have_reported(&status)).then_some(status)
+        })
+        .await;
     assert_eq!(status["served_by"], cluster.node_id(viewer));
     assert_eq!(status["voters"], 3);
     assert_eq!(status["working_voters"], 3);

@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, wait_for, with_timeout};
+use crate::cluster::{Cluster, WAIT, rpc, with_timeout};
 use crate::etcd;
 use crate::login::with_token;
 
@@ -183,7 +183,7 @@ async fn a_joining_replica_serves_nothing_without_a_login() {
         serializable: true,
         ..etcd::get("k")
     };
-    wait_for("the replica knows that authentication is on", || async {
+    WAIT.until("the replica knows that authentication is on", || async {
         let (mut kv, mut maintenance) = (
             KvClient::new(channel.clone()),
             MaintenanceClient::new(channel.clone()),

@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, rpc, wait_for, with_timeout};
+use crate::cluster::{Cluster, WAIT, rpc, with_timeout};
 use crate::etcd;
 
 struct AdminClients {
@@ -141,7 +141,7 @@ async fn only_the_leader_accepts_move_leader() {
     let bad = (Code::FailedPrecondition, "etcdserver: bad leader transferee");
     assert_eq!(code_and_message(&rejected.unwrap_err()), bad);
     rpc(clients.maintenance[leader].move_leader(request)).await;
-    wait_for("the former follower leads", || async {
+    WAIT.until("the former follower leads", || async {
         (cluster.leader().await == follower).then_some(())
     })
     .await;
@@ -157,7 +157,7 @@ async fn a_learner_is_added_and_promoted_through_a_follower() {
         peer_ur_ls: vec![format!("http://{}", cluster.members[number].peer_address)],
         is_learner: true,
     };
-    wait_for("the learner has joined", || async {
+    WAIT.until("the learner has joined", || async {
         cluster.replica(number).identity()
     })
     .await;
@@ -165,10 +165,11 @@ async fn a_learner_is_added_and_promoted_through_a_follower() {
     let learner = added.unwrap().into_inner().member.unwrap();
     assert_eq!((learner.name.as_str(), learner.is_learner), ("r3", true));
     let promote = MemberPromoteRequest { id: learner.id };
-    let promoted = wait_for("the learner has caught up", || async {
-        members.clone().member_promote(promote).await.ok()
-    })
-    .await;
+    let promoted = WAIT
+        .until("the learner has caught up", || async {
+            members.clone().member_promote(promote).await.ok()
+        })
+        .await;
     let all = promoted.into_inner().members;
     assert_eq!(all.iter().filter(|member| !member.is_learner).count(), 4);
     cluster.stop().await;
@@ -178,7 +179,7 @@ async fn a_learner_is_added_and_promoted_through_a_follower() {
 async fn a_leader_is_removed_through_a_follower() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_until_idle().await;
-    wait_for("all replicas are connected", || async {
+    WAIT.until("all replicas are connected", || async {
         let mut peers = cluster
             .running()
             .flat_map(|member| member.replica().status().peers);

@@ -11,7 +11,7 @@ use quorate_api::v1::root_client::RootClient;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, trailer, wait_until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, database, trailer};
 use crate::gateway::post;
 use crate::http::get;
 
@@ -90,7 +90,7 @@ async fn a_replica_that_cannot_join_holds_no_call() {
     let mut cluster = Cluster::unstarted(3).await;
     cluster.start_joining(0).await;
     let read = || cluster.replica(0).read_anywhere(Instant::now() + LONG_TIMEOUT);
-    wait_until("a read fails at once", || {
+    WAIT.until("a read fails at once", async || {
         matches!(read().now_or_never(), Some(Err(_)))
     })
     .await;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, wait_for, with_timeout};
+use crate::cluster::{Cluster, WAIT, with_timeout};
 use crate::etcd;
 use crate::http::{get, send_request};
 
@@ -233,11 +233,12 @@ async fn a_follower_exports_grpc_and_etcd_metrics() {
     let kv = |method| format!(r#"grpc_method="{method}",grpc_service="etcdserverpb.KV",grpc_type="unary""#);
     let handled = |code, labels: &str| format!(r#"grpc_server_handled_total{{grpc_code="{code}",{labels}}}"#);
     let watch = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
-    let page = wait_for("the watch ends with its connection", || async {
-        let page = get(address, "/metrics").await.body;
-        (metric_value(&page, &handled("Aborted", watch)) > 0.0).then_some(page)
-    })
-    .await;
+    let page = WAIT
+        .until("the watch ends with its connection", || async {
+            let page = get(address, "/metrics").await.body;
+            (metric_value(&page, &handled("Aborted", watch)) > 0.0).then_some(page)
+        })
+        .await;
     let exact = [
         (handled("OK", &kv("Put")), 3.0),
         (handled("OK", &kv("Range")), 1.0),

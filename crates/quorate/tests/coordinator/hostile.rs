@@ -15,7 +15,7 @@ use tonic::codegen::http::{Method, Request, uri::PathAndQuery};
 use tonic::{Code, Status};
 
 use crate::cluster::{
-    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, trailer, wait_until,
+    Cluster, WAIT, channel, collection, database, malformed_field, receive, rpc, schema, trailer,
     with_timeout,
 };
 use crate::http;
@@ -317,6 +317,7 @@ async fn a_client_that_opens_thousands_of_streams_and_disconnects_affects_no_oth
     assert_still_serving(&cluster, "beside_many_streams").await;
     drop(streams);
     drop(connection);
-    wait_until("the watchers are removed", || watchers() < 10).await;
+    WAIT.until("the watchers are removed", async || watchers() < 10)
+        .await;
     cluster.stop().await;
 }

@@ -7,7 +7,7 @@ use quorate_api::v1::watch_client::WatchClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, receive, rpc, wait_for, with_timeout};
+use crate::cluster::{Cluster, WAIT, receive, rpc, with_timeout};
 
 pub(crate) struct HttpResponse {
     pub(crate) code: u16,
@@ -104,10 +104,11 @@ async fn a_replica_without_a_quorum_is_live_but_not_ready_and_reports_why() {
     for number in (0..3).filter(|number| *number != leader) {
         cluster.stop_replica(number).await;
     }
-    let page = wait_for("the replica is not ready", || async {
-        Some(get(&address, "/readyz").await).filter(|page| page.code == 503)
-    })
-    .await;
+    let page = WAIT
+        .until("the replica is not ready", || async {
+            Some(get(&address, "/readyz").await).filter(|page| page.code == 503)
+        })
+        .await;
     assert_eq!(
         page.body.lines().count(),
         1,

@@ -5,7 +5,7 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest};
 use quorate_api::v1;
 
-use crate::cluster::{Cluster, rpc, wait_for, wait_until};
+use crate::cluster::{Cluster, WAIT, rpc};
 use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with_token};
 
 pub(crate) async fn add_member(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
@@ -31,7 +31,7 @@ async fn assert_rejected(cluster: &Cluster, number: usize) {
         "quorate member add {} --peer-address {}",
         member.name, member.peer_address
     );
-    wait_for("the replica reports the command that root must run", || async {
+    WAIT.until("the replica reports the command that root must run", || async {
         assert_eq!(replica.identity(), None);
         replica.waiting().borrow().contains(&command).then_some(())
     })
@@ -40,7 +40,8 @@ async fn assert_rejected(cluster: &Cluster, number: usize) {
 
 async fn wait_for_join(cluster: &Cluster, number: usize) -> u64 {
     let replica = cluster.replica(number);
-    wait_until("the replica has caught up", || !replica.is_behind()).await;
+    WAIT.until("the replica has caught up", async || !replica.is_behind())
+        .await;
     cluster.node_id(number)
 }
 
@@ -60,7 +61,7 @@ async fn a_member_added_before_it_starts_keeps_its_id_and_its_learner_or_voter_r
         cluster.start_joining(number).await;
         assert_eq!(wait_for_join(&cluster, number).await, unstarted.id);
     }
-    wait_for("the voter is promoted", || async {
+    WAIT.until("the voter is promoted", || async {
         find_member(&cluster, added[1].id)
             .await
             .filter(|member| !member.is_learner)

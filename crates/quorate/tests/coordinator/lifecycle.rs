@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tonic::Request;
 
 use crate::cluster::{
-    Cluster, LONG_TIMEOUT, ReservedPorts, database, receive, rpc, trailer, wait_for, with_timeout,
+    Cluster, LONG_TIMEOUT, ReservedPorts, WAIT, database, receive, rpc, trailer, with_timeout,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -236,11 +236,12 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
         .await
         .unwrap();
     assert_eq!(alone.member_config().name, MemberName::new("a").unwrap());
-    let page = wait_for("/readyz names the member that it is waiting for", || async {
-        let page = crate::http::get(alone.http_address().unwrap(), "/readyz").await;
-        Some(page).filter(|page| page.body.contains("waiting for b"))
-    })
-    .await;
+    let page = WAIT
+        .until("/readyz names the member that it is waiting for", || async {
+            let page = crate::http::get(alone.http_address().unwrap(), "/readyz").await;
+            Some(page).filter(|page| page.body.contains("waiting for b"))
+        })
+        .await;
     assert_eq!(page.code, 503);
     let mut cluster_client = ClusterClient::new(crate::cluster::channel(&members[0].client_address));
     let mut topology = rpc(cluster_client.watch_topology(v1::WatchTopologyRequest::default())).await;

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, wait_for, with_timeout};
+use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, database, rpc, with_timeout};
 
 pub(crate) const PASSWORD: &str = "secret";
 
@@ -85,11 +85,12 @@ async fn backups_and_changes_of_members_or_leader_need_the_root_role() {
         .map(drop)
         .expect("credentials do no harm without authentication");
     let learner = cluster.start_learner().await;
-    let node = wait_for("the learner has joined", || async {
-        cluster.replica(learner).identity()
-    })
-    .await
-    .1;
+    let node = WAIT
+        .until("the learner has joined", || async {
+            cluster.replica(learner).identity()
+        })
+        .await
+        .1;
     enable_auth(&cluster).await;
     let removal = v1::ChangeMembersRequest {
         remove: vec![node.0],
@@ -240,7 +241,7 @@ async fn an_unused_token_expires_after_the_configured_lifetime_on_an_idle_cluste
     let cluster = Cluster::configured(3, |_, builder| builder.auth_token_ttl(TTL)).await;
     enable_auth(&cluster).await;
     let token = log_in(&cluster, 0, "root").await;
-    wait_for("the token has expired", || async {
+    WAIT.until("the token has expired", || async {
         // Each use extends the token's lifetime, so wait longer than that between uses.
         sleep(2 * TTL).await;
         (use_token(&cluster, 1, &token).await == Err(Code::Unauthenticated)).then_some(())

@@ -9,7 +9,7 @@ use quorate_api::v1::pool_routes_client::PoolRoutesClient;
 use quorate_kv::KvRange;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, wait_until};
+use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, database, rpc};
 use crate::etcd::put;
 use crate::http::get;
 
@@ -63,7 +63,7 @@ async fn a_compacted_value_is_freed_after_a_restart_a_catalog_change_and_an_elec
         physical: true,
     }))
     .await;
-    wait_until("the old value is freed", || {
+    WAIT.until("the old value is freed", async || {
         old_rows.iter().all(|row| row.strong_count() == 0)
     })
     .await;

@@ -8,7 +8,7 @@ use quorate_api::v1;
 use quorate_client::{Candidate, Client, Credentials, Error, Grant, RoleState};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, wait_for, with_timeout};
+use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, with_timeout};
 use crate::http::get;
 use crate::login::{PASSWORD, enable_auth};
 
@@ -90,7 +90,7 @@ async fn the_role_moves_by_priority_transfer_and_preemption_with_increasing_toke
         candidate.resign().await.unwrap();
     }
     let is_removed = || async { roles.list().await.unwrap().is_empty().then_some(()) };
-    wait_for("the role is removed", is_removed).await;
+    WAIT.until("the role is removed", is_removed).await;
     let fifth = wait_active(&campaign(&client, "a", 1).await).await;
     let tokens = [first, second, third, fourth, fifth].map(|grant| grant.token);
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");

@@ -11,7 +11,7 @@ use quorate_api::v1::pool_routes_client::PoolRoutesClient;
 use quorate_client::{Client, Error, Outcome, PoolWorker, Worker};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::cluster::{Cluster, malformed_field, receive, rpc, wait_until, with_timeout};
+use crate::cluster::{Cluster, WAIT, malformed_field, receive, rpc, with_timeout};
 use crate::login::{PASSWORD, client_as, enable_auth, log_in, with_token};
 
 async fn start(size: usize) -> (Cluster, Client) {
@@ -93,7 +93,8 @@ async fn a_caller_follows_an_item_from_its_creation_to_its_deletion() {
         let mut call = hangs_at_a.boxed();
         assert!((&mut call).now_or_never().is_none());
         a.close().await.unwrap();
-        wait_until("the route is gone", || routes.get("k").is_none()).await;
+        WAIT.until("the route is gone", async || routes.get("k").is_none())
+            .await;
         let b = worker(&client, "b").await;
         let second = call.await.unwrap();
         assert!(second.name == "b" && second.token > first.token);
@@ -102,7 +103,8 @@ async fn a_caller_follows_an_item_from_its_creation_to_its_deletion() {
         let mut hung = routes.call("k", |_| pending::<Result<(), Error>>()).boxed();
         assert!((&mut hung).now_or_never().is_none());
         pool.put("k", "keeps loading", 1).await.unwrap();
-        wait_until("the route is gone", || routes.get("k").is_none()).await;
+        WAIT.until("the route is gone", async || routes.get("k").is_none())
+            .await;
         let (waited, deleted) = tokio::join!(routes.next_owner(&second), pool.delete("k"));
         deleted.unwrap();
         assert!(matches!(waited, Err(Error::NoSuchItem { .. })));
@@ -256,7 +258,7 @@ async fn only_a_valid_login_gets_changes() {
     let (mut auth, name) = (AuthClient::new(cluster.channel(0)), "worker".to_owned());
     let delete = AuthUserDeleteRequest { name: name.clone() };
     rpc(auth.user_delete(with_token(&log_in(&cluster, 0, "root").await, delete))).await;
-    wait_until("the table is stale", || {
+    WAIT.until("the table is stale", async || {
         routes.staleness() > Duration::from_secs(2)
     })
     .await;
@@ -270,6 +272,7 @@ async fn only_a_valid_login_gets_changes() {
         ..Default::default()
     };
     rpc(auth.user_add(with_token(&token, add))).await;
-    wait_until("the table catches up", || routes.get("k").is_none()).await;
+    WAIT.until("the table catches up", async || routes.get("k").is_none())
+        .await;
     cluster.stop().await;
 }

@@ -11,7 +11,7 @@ use quorate_client::{Client, SessionState};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
-use crate::cluster::{Cluster, malformed_field, request_stream, rpc, trailer, wait_for, with_timeout};
+use crate::cluster::{Cluster, WAIT, malformed_field, request_stream, rpc, trailer, with_timeout};
 
 fn worker(name: &str) -> v1::Worker {
     v1::Worker {
@@ -112,7 +112,7 @@ async fn live_sessions(client: &Client) -> Vec<v1::Session> {
 }
 
 async fn wait_until_ended(client: &Client, session: u64) {
-    wait_for("the session has ended", || async {
+    WAIT.until("the session has ended", || async {
         live_sessions(client)
             .await
             .iter()
@@ -146,7 +146,7 @@ async fn a_session_survives_a_leader_change_and_can_be_closed() {
 
     cluster.transfer_leadership().await;
     let before = session.confirmed_until();
-    wait_for("a keep-alive is confirmed by the new leader", || async {
+    WAIT.until("a keep-alive is confirmed by the new leader", || async {
         let ready = *session.state().borrow() == SessionState::Ready;
         (ready && session.confirmed_until() > before + Duration::from_secs(1)).then_some(())
     })

@@ -9,7 +9,7 @@ use quorate_api::v1::snapshots_client::SnapshotsClient;
 use tokio::time::Instant;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Cluster, LONG_TIMEOUT, database, trailer, wait_for, with_timeout};
+use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, database, trailer, with_timeout};
 
 async fn download(
     cluster: &Cluster,
@@ -106,10 +106,11 @@ async fn stalled_downloads_block_only_other_downloads() {
         .unwrap();
     client.close().await;
     drop(first);
-    let third = wait_for("a download slot is free", || async {
-        download(&cluster, 0).await.ok()
-    })
-    .await;
+    let third = WAIT
+        .until("a download slot is free", || async {
+            download(&cluster, 0).await.ok()
+        })
+        .await;
     drop(third);
     // Stopping must not wait for the download that is still stalled.
     cluster.stop().await;

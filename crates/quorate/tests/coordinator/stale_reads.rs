@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_api::v1;
 use quorate_types::NodeId;
 
-use crate::cluster::{Cluster, collection, database, wait_for};
+use crate::cluster::{Cluster, WAIT, collection, database};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_replica_serves_stale_reads_and_reports_their_age() {
@@ -34,11 +34,12 @@ async fn every_replica_serves_stale_reads_and_reports_their_age() {
             name: name(),
             ..Default::default()
         };
-        let caught_up = wait_for("the replica has caught up", || async {
-            let response = stale.has_collection(has.clone()).await.unwrap();
-            (response.answer.position.unwrap().revision >= latest.revision).then_some(response)
-        })
-        .await;
+        let caught_up = WAIT
+            .until("the replica has caught up", || async {
+                let response = stale.has_collection(has.clone()).await.unwrap();
+                (response.answer.position.unwrap().revision >= latest.revision).then_some(response)
+            })
+            .await;
         assert!(caught_up.answer.exists);
         let contact = caught_up.leader_contact.expect("the age is reported");
         if number == leader {

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
-use crate::cluster::{Cluster, malformed_field, receive, request_stream, wait_for};
+use crate::cluster::{Cluster, WAIT, malformed_field, receive, request_stream};
 
 const LONG_MS: u64 = 600_000;
 /// Several times the short grace.
@@ -143,13 +143,14 @@ async fn start(cluster: &Cluster) -> ((Worker, u64), (Worker, u64)) {
     let token = a.load(Order::Run).await;
     let mut b = Worker::join(cluster, named("b")).await.unwrap();
     let copy = b.load(Order::Prepare).await;
-    let listed = wait_for("a standby", || async {
-        pool.standbys().await.unwrap()[0]
-            .standbys
-            .pop()
-            .filter(|copy| copy.ready)
-    })
-    .await;
+    let listed = WAIT
+        .until("a standby", || async {
+            pool.standbys().await.unwrap()[0]
+                .standbys
+                .pop()
+                .filter(|copy| copy.ready)
+        })
+        .await;
     assert_eq!([listed.worker, listed.zone], ["b", "b"]);
     ((a, token), (b, copy))
 }
@@ -207,7 +208,7 @@ async fn a_promotion_that_a_worker_has_missed_precedes_the_end_of_its_copy() {
     assert_eq!(a.expect(Order::Stop).await, old);
     let session = b.disconnect();
     a.report("k", old, State::Stopped).await;
-    wait_for("a new token", || async {
+    WAIT.until("a new token", || async {
         (current_token(&cluster).await > old).then_some(())
     })
     .await;

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, ReservedPorts, database, rpc, wait_for, with_timeout};
+use crate::cluster::{Cluster, ReservedPorts, WAIT, database, rpc, with_timeout};
 use crate::etcd;
 
 pub(crate) struct TestCa {
@@ -255,10 +255,11 @@ async fn a_crashed_leader_is_replaced_without_an_election_timeout_and_rejoins() 
     drop(dead);
     client.root().create_database(database("after")).await.unwrap();
     let successor = cluster.leader().await;
-    let change = wait_for("the successor reports the leader change", || async {
-        cluster.replica(successor).status().last_change
-    })
-    .await;
+    let change = WAIT
+        .until("the successor reports the leader change", || async {
+            cluster.replica(successor).status().last_change
+        })
+        .await;
     // On a busy host, a timeout can start the election first.
     if std::env::var_os("TEST_HOST_IS_IDLE").is_some() {
         assert_eq!(change.reason.name(), "crash", "{change:?}");
@@ -374,7 +375,7 @@ async fn the_status_and_the_metrics_announce_an_expiry_until_the_certificate_is_
     );
 
     authority.issue("replica");
-    wait_for("the renewal", async || (!is_warned()).then_some(())).await;
+    WAIT.until("the renewal", async || !is_warned()).await;
     assert!(
         replica
             .metrics_text()

@@ -8,7 +8,7 @@ use quorate::{StoreError, Transaction};
 use tokio::task::block_in_place;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, NUMBERS, soon, until};
+use crate::cluster::{Cluster, NUMBERS, WAIT, soon};
 use crate::echo;
 use crate::transactions::increment;
 
@@ -102,7 +102,8 @@ async fn a_stuck_closure_fails_its_call_and_the_liveness_of_one_replica_while_qu
     let cluster = start_with_stuck_method(3, &starts).await;
     let (number, leader) = (cluster.leader().await, cluster.guard().await);
     let queued = async {
-        until(async || (starts.load(SeqCst) > 0).then_some(())).await;
+        WAIT.until("the transaction starts", async || starts.load(SeqCst) > 0)
+            .await;
         cluster.call("").await
     };
     let (stuck, queued) = tokio::join!(cluster.call("block"), queued);
@@ -120,7 +121,10 @@ async fn a_stuck_closure_fails_its_call_and_the_liveness_of_one_replica_while_qu
     }
 
     drop(starts);
-    until(async || cluster.http_get(number, "/livez").await.find("200 OK")).await;
+    WAIT.until("the replica is live", async || {
+        cluster.http_get(number, "/livez").await.find("200 OK")
+    })
+    .await;
     cluster.transfer_to(number).await;
     assert_eq!(cluster.call("").await.unwrap(), "2");
 }
@@ -130,7 +134,9 @@ async fn a_closure_that_is_stuck_in_a_response_stream_fails_the_stream() {
     let starts = Arc::new(AtomicU64::new(0));
     let cluster = start_with_stuck_method(1, &starts).await;
     let mut responses = echo::call_each(cluster.channel(0), &["", "", "", "block"]).await;
-    let status = until(async || responses.message().await.err()).await;
+    let status = WAIT
+        .until("the stream fails", async || responses.message().await.err())
+        .await;
     assert_over_budget(&status, "Each");
 }
 

@@ -15,7 +15,7 @@ use tonic::server::{Grpc, NamedService};
 use tonic::{Request, Response, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon};
 use crate::echo::{self, call, open_stream};
 
 #[tokio::test]
@@ -98,10 +98,14 @@ async fn a_stream_whose_client_does_not_read_ends_with_the_term() {
     let leader = cluster.leader().await;
     let mut unread = open_stream(cluster.channel(leader), "").await;
     // Each message exceeds the client's window. Two go out with the head, the third is queued, and the fourth waits.
-    until(async || (sent.load(SeqCst) >= 4).then_some(())).await;
+    WAIT.until("four responses", async || sent.load(SeqCst) >= 4)
+        .await;
     assert_eq!(Arc::strong_count(&sent), 2);
     cluster.transfer_to((leader + 1) % 3).await;
-    until(async || (Arc::strong_count(&sent) == 1).then_some(())).await;
-    let error = until(async || unread.message().await.err()).await;
+    WAIT.until("the handler ends", async || Arc::strong_count(&sent) == 1)
+        .await;
+    let error = WAIT
+        .until("the stream fails", async || unread.message().await.err())
+        .await;
     assert_eq!(error.code(), tonic::Code::Unavailable);
 }

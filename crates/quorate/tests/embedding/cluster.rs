@@ -6,12 +6,14 @@ use futures_util::{FutureExt, StreamExt};
 use quorate::{Builder, Coordinator, LeaderGuard, MemberConfig, MemberName, NodeId, Profile, Table, Txn};
 use quorate_api::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 use quorate_client::Client;
+use quorate_wait::Wait;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tonic::transport::{Channel, Endpoint};
 
 /// A timeout that only a hanging test reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const WAIT: Wait = Wait::new(LONG, Duration::from_millis(5));
 pub(crate) const NUMBERS: Table<u64> = Table::new("numbers");
 
 pub(crate) struct Cluster {
@@ -74,7 +76,10 @@ impl Cluster {
     }
 
     pub(crate) async fn leader(&self) -> usize {
-        until(async || (0..self.running.len()).find(|number| self.leads(*number))).await
+        WAIT.until("a leader", async || {
+            (0..self.running.len()).find(|number| self.leads(*number))
+        })
+        .await
     }
 
     pub(crate) async fn guard(&self) -> LeaderGuard {
@@ -99,7 +104,7 @@ impl Cluster {
             tokio::time::Instant::now() + LONG,
         );
         transfer.await.unwrap();
-        until(async || self.leads(number).then_some(())).await;
+        WAIT.until("the replica leads", async || self.leads(number)).await;
     }
 
     pub(crate) fn channel(&self, number: usize) -> Channel {
@@ -128,16 +133,4 @@ pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(LONG, future)
         .await
         .expect("it completes in time")
-}
-
-pub(crate) async fn until<T>(mut poll: impl AsyncFnMut() -> Option<T>) -> T {
-    soon(async {
-        loop {
-            if let Some(value) = poll().await {
-                return value;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate::{Builder, Command, CommandError, Handle, NotExecuted, Table, TestCoordinator};
 
-use crate::cluster::{Cluster, LONG, until};
+use crate::cluster::{Cluster, LONG, WAIT};
 use crate::commands::{SteppedClock, cause};
 
 const QUOTA: u64 = 64 << 10;
@@ -157,8 +157,12 @@ async fn the_limit_holds_for_concurrent_calls_and_the_next_leader_and_is_reporte
             .range(Table::raw("/quorate/builds/"), ..)
             .count()
     };
-    until(async || (builds() == 3).then_some(())).await;
-    let others = until(async || metric(&cluster, 0, "quorate_kv_bytes").await).await;
+    WAIT.until("three builds", async || builds() == 3).await;
+    let others = WAIT
+        .until("the metric", async || {
+            metric(&cluster, 0, "quorate_kv_bytes").await
+        })
+        .await;
     assert!(add_key(&handle, "first").await);
     assert!(!cluster.warnings(leader).contains("new keys"));
 
@@ -174,7 +178,7 @@ async fn the_limit_holds_for_concurrent_calls_and_the_next_leader_and_is_reporte
 
     // This also compares the keys' overhead with the quota's own.
     for number in 0..3 {
-        let bytes = until(async || {
+        let bytes = WAIT.until("the metrics agree", async || {
             let bytes = metric(&cluster, number, "quorate_program_command_key_bytes").await?;
             (Some(bytes + others) == metric(&cluster, number, "quorate_kv_bytes").await).then_some(bytes)
         });

@@ -11,7 +11,7 @@ use tokio::task::block_in_place;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Response;
 
-use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon};
 use crate::echo;
 use crate::transactions::{increment, single_threaded};
 
@@ -77,7 +77,8 @@ async fn the_leaders_direct_writes_do_not_starve_a_transaction() {
         });
         slow_read.await.expect(way);
         let held_at = writes.load(SeqCst);
-        until(async || (writes.load(SeqCst) > held_at + 1).then_some(())).await;
+        WAIT.until("more writes", async || writes.load(SeqCst) > held_at + 1)
+            .await;
     }
 }
 

@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::cluster::{Cluster, put, soon, until};
+use crate::cluster::{Cluster, WAIT, put, soon};
 use crate::echo::{self, call};
 
 fn with_header<T>(name: &'static str, value: &str, message: T) -> Request<T> {
@@ -81,7 +81,7 @@ async fn a_forwarded_call_has_only_its_clients_rights_and_unread_streams_do_not_
         page.contains(&format!("\nquorate_forwarded_calls {count}\n"))
             .then_some(())
     };
-    until(async || has_open(3).await).await;
+    WAIT.until("three open calls", async || has_open(3).await).await;
     drop(unread);
 
     // Another follower redirects, because a call makes one hop.
@@ -158,8 +158,12 @@ async fn a_follower_passes_on_a_cancellation_and_never_resends() {
     let leader = cluster.leader().await;
     let channel = cluster.channel((leader + 1) % 3);
     let hang = || call(channel.clone(), to_leader("hang".to_owned()));
-    let handlers =
-        async |count: usize| until(async || (Arc::strong_count(&running) == count + 1).then_some(())).await;
+    let handlers = async |count: usize| {
+        WAIT.until("the running calls", async || {
+            Arc::strong_count(&running) == count + 1
+        })
+        .await
+    };
     tokio::select! {
         _ = hang() => unreachable!(),
         () = handlers(1) => {}

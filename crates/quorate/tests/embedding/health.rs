@@ -16,7 +16,7 @@ use tonic_reflection::pb::v1::ServerReflectionRequest;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 
-use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon};
 use crate::echo;
 
 #[derive(Default)]
@@ -60,7 +60,8 @@ async fn a_view_that_panics_everywhere_names_its_row_and_causes_no_election() {
     // Leader code is stopped, and the rest of the program can still remove the row.
     leader.store().txn(delete.clone()).await.unwrap_err();
     cluster.at(0).store().txn(delete).await.unwrap();
-    until(async || cluster.call("").await.ok()).await;
+    WAIT.until("a call succeeds", async || cluster.call("").await.ok())
+        .await;
 }
 
 #[tokio::test]
@@ -192,7 +193,8 @@ async fn requests_in_flight_are_limited_and_idle_streams_do_not_count() {
     let mut idle = echo::open_stream(cluster.channel(0), &text).await;
     idle.message().await.unwrap();
     let slow = [(); 3].map(|()| tokio::spawn(echo::call(cluster.channel(0), text.clone())));
-    until(async || (started.load(SeqCst) == 3).then_some(())).await;
+    WAIT.until("three calls start", async || started.load(SeqCst) == 3)
+        .await;
     assert_eq!(
         cluster.call(&text).await.unwrap_err().code(),
         Code::ResourceExhausted
@@ -200,7 +202,7 @@ async fn requests_in_flight_are_limited_and_idle_streams_do_not_count() {
     assert_eq!(started.load(SeqCst), 3);
 
     slow.iter().for_each(tokio::task::JoinHandle::abort);
-    until(async || {
+    WAIT.until("no request bytes", async || {
         cluster
             .http_get(0, "/metrics")
             .await

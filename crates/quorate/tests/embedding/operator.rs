@@ -7,7 +7,7 @@ use quorate_api::etcdserverpb::{PutRequest, kv_client::KvClient};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Status;
 
-use crate::cluster::{Cluster, LONG, soon, until};
+use crate::cluster::{Cluster, LONG, WAIT, soon};
 use crate::echo;
 
 #[allow(deprecated)]
@@ -17,7 +17,7 @@ impl Cluster {
     }
 
     pub(crate) async fn warning(&self, number: usize, part: &str) -> String {
-        until(async || {
+        WAIT.until("the warning", async || {
             self.warnings(number)
                 .lines()
                 .find(|line| line.contains(part))
@@ -81,7 +81,10 @@ impl Cluster {
         self.stop(number).await;
         // A dropped replica frees its ports and its directory in the background.
         let builder = configure(self.builders[number].clone());
-        self.running[number] = Some(until(async || builder.clone().start().await.ok()).await);
+        self.running[number] = Some(
+            WAIT.until("the replica starts", async || builder.clone().start().await.ok())
+                .await,
+        );
         soon(self.at(number).ready()).await.unwrap();
     }
 

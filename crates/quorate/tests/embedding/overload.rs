@@ -7,7 +7,7 @@ use quorate_client::{Client, LeaderChannel};
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, NUMBERS, until};
+use crate::cluster::{Cluster, NUMBERS, WAIT};
 use crate::echo::{self, Echo};
 use crate::transactions::increment;
 
@@ -51,7 +51,10 @@ async fn a_call_that_would_miss_its_deadline_is_rejected_and_a_patient_one_waits
     // On any machine, their closures take at least the whole deadline.
     let patient = join_all((0..40).map(|_| cluster.call("")));
     let hurried = async {
-        until(async || (cluster.unary_metric(0, "transactions_queued").await == 40.0).then_some(())).await;
+        WAIT.until("a queue of 40", async || {
+            cluster.unary_metric(0, "transactions_queued").await == 40.0
+        })
+        .await;
         let result = call(cluster.client.leader_channel().with_request_ids()).await;
         drop(release);
         result

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate::{Command, Readiness, StoreError, Table, Txn};
 
-use crate::cluster::{Cluster, LONG, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
 
 #[tokio::test]
 async fn a_leader_whose_thread_is_blocked_is_not_ready() {
@@ -20,7 +20,8 @@ async fn a_leader_whose_thread_is_blocked_is_not_ready() {
         std::thread::sleep(Duration::from_millis(100));
     }
     assert!(matches!(handle.readiness(), Readiness::NotReady { why } if why.contains("consensus thread")));
-    until(async || (handle.readiness() == Readiness::Ready).then_some(())).await;
+    WAIT.until("readiness", async || handle.readiness() == Readiness::Ready)
+        .await;
 }
 
 #[tokio::test]
@@ -85,7 +86,8 @@ async fn a_watch_sleeps_through_the_writes_and_the_compaction_of_other_tables() 
     for value in 1..10 {
         revision = store.txn(put("a", value)).await.unwrap();
     }
-    until(async || (other.revision() == revision).then_some(())).await;
+    WAIT.until("the revision", async || other.revision() == revision)
+        .await;
     cluster.compact(revision).await;
     assert_eq!(wakeups.0.load(SeqCst), 0);
     store.txn(Txn::new().put(QUIET, "b", &1)).await.unwrap();

@@ -7,7 +7,7 @@ use quorate::backup::LoadedBackup;
 use quorate::{Command, MemberConfig, StoreError};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, LONG, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
 
 /// Takes an id in each way, a timestamp and the token.
 #[allow(deprecated)]
@@ -171,8 +171,8 @@ async fn a_backup_of_a_program_with_commands_is_raised_while_its_tables_are_empt
         [cluster.at(0).member_config().clone()],
     );
     // The replica records its build in the background.
-    let is_recorded = async || (cluster.at(0).store().read().await.unwrap().revision() > 1).then_some(());
-    until(is_recorded).await;
+    let is_recorded = async || cluster.at(0).store().read().await.unwrap().revision() > 1;
+    WAIT.until("the record", is_recorded).await;
     save(&cluster, &file).await;
     let backup = LoadedBackup::read(&file).unwrap();
     assert!(quorate::unstable::default_bump(&backup, &members, "").is_some());

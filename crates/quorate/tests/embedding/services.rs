@@ -9,7 +9,7 @@ use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserG
 use quorate_client::{Client, Credentials};
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, LONG, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
 use crate::echo::{self, call, open_stream};
 
 /// A cluster whose handler stores and returns the number of its run, and the count of those runs.
@@ -93,7 +93,10 @@ async fn a_call_whose_leader_dies_after_the_commit_is_resent_only_with_a_request
     let (mut cluster, runs) = counting_cluster(3).await;
     let (leader, channel) = (cluster.leader().await, cluster.client.leader_channel());
     let store = cluster.at(leader).store();
-    let committed = async |key| until(async || store.get(NUMBERS, key).await.unwrap()).await;
+    let committed = async |key| {
+        WAIT.until("the commit", async || store.get(NUMBERS, key).await.unwrap())
+            .await
+    };
     let (resent, not_resent, ()) = tokio::join!(
         call(channel.clone().with_request_ids(), "hang".to_owned()),
         async {
@@ -234,5 +237,5 @@ async fn the_response_of_an_idle_slot_is_deleted_but_not_early() {
         tokio::time::advance(std::time::Duration::from_secs(300)).await;
         tokio::time::resume();
     }
-    until(async || (slots() == 0).then_some(())).await;
+    WAIT.until("no slot is taken", async || slots() == 0).await;
 }

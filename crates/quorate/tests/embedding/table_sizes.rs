@@ -3,7 +3,7 @@
 use quorate::{Table, TestCoordinator};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, WAIT};
 
 async fn put_all(coordinator: &TestCoordinator, keys: &[String]) {
     let write = coordinator.leader().transact(|tx| {
@@ -54,12 +54,13 @@ async fn the_console_shows_no_contents_and_hides_names_if_login_is_required() {
         .await;
         cluster.etcd_put("/tables/secret/private", "private").await;
         cluster.at(0).store().raise_data_version(2).await.unwrap();
-        let document = until(async || {
-            let response = cluster.http_get(0, "/console.json").await;
-            let document: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).unwrap();
-            document["tables"].is_object().then_some(document)
-        })
-        .await;
+        let document = WAIT
+            .until("the table sizes", async || {
+                let response = cluster.http_get(0, "/console.json").await;
+                let document: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).unwrap();
+                document["tables"].is_object().then_some(document)
+            })
+            .await;
         let rows = json!([{"name": name, "rows": 1, "bytes": 29}]);
         assert_eq!(
             document["tables"],

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use crate::cluster::{Cluster, LONG, put, soon, until};
+use crate::cluster::{Cluster, LONG, WAIT, put, soon};
 
 #[tokio::test]
 async fn a_task_that_fails_everywhere_is_restarted_ever_later_and_passes_leadership_on() {
@@ -83,7 +83,8 @@ async fn a_panic_of_the_owner_ends_its_replica_and_the_log_stays_quiet() {
     cluster.guard().await.txn(put("a", 1)).await.unwrap();
 
     let text = || std::fs::read_to_string(log.path()).unwrap();
-    until(async || text().contains("replica stopped").then_some(())).await;
+    WAIT.until("the stop", async || text().contains("replica stopped"))
+        .await;
     let restarted = cluster.builders[leader].clone().start().await.unwrap();
     soon(restarted.ready()).await.unwrap();
     assert!(!text().contains("openraft"), "{}", text());

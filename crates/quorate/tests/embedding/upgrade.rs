@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use quorate::LocalCluster;
 use serde_json::{Value, json};
 
-use crate::cluster::{LONG, until};
+use crate::cluster::{LONG, WAIT};
 use crate::echo::call;
 
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
@@ -49,7 +49,8 @@ async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rol
         // An older build may have handed over again before the transfer returns.
         let _ = cluster.transfer_leadership(name).await;
         let count = responses.borrow().len() + 3 * TOPICS.len();
-        until(async || (responses.borrow().len() >= count).then_some(())).await;
+        WAIT.until("the responses", async || responses.borrow().len() >= count)
+            .await;
     };
     let kill_as_leader_and_start = async |name: &str, release| {
         lead(name).await;
@@ -82,13 +83,14 @@ async fn no_row_or_field_is_lost_in_an_upgrade_a_rollback_a_raise_and_a_late_rol
                 .unwrap()
                 .contains("starting the leader's")
         };
-        until(async || {
+        WAIT.until("its leadership", async || {
             lead(names[0]).await;
-            has_led(log()).then_some(())
+            has_led(log())
         })
         .await;
         let is_handover = |line: &str| line.contains("transferred") && line.contains("supports only 0");
-        until(async || log().lines().any(is_handover).then_some(())).await;
+        WAIT.until("the handover", async || log().lines().any(is_handover))
+            .await;
         assert_row_warnings_are_rare(&log(), began.elapsed());
         is_done.set(true);
     };

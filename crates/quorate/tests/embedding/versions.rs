@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tonic::Response;
 
-use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon};
 use crate::echo;
 
 #[derive(Serialize, Deserialize)]
@@ -106,7 +106,7 @@ async fn an_old_build_leaves_a_new_variant_to_the_new_build_and_waits_for_it_unt
         );
         cluster.assert_no_transfer(Duration::from_secs(1)).await;
         cluster.restart_with(2, |builder| builder).await;
-        until(async || cluster.leads(2).then_some(())).await;
+        WAIT.until("replica 2 leads", async || cluster.leads(2)).await;
         assert_eq!(cluster.call("").await.unwrap(), "new");
         assert!(has_partition(&cluster).await);
     }
@@ -116,7 +116,8 @@ async fn an_old_build_leaves_a_new_variant_to_the_new_build_and_waits_for_it_unt
         .warning(0, "`etcdctl put /quorate/skip-undecodable-rows now`")
         .await;
     cluster.etcd_put("/quorate/skip-undecodable-rows", "now").await;
-    until(async || (!has_partition(&cluster).await).then_some(())).await;
+    WAIT.until("the partition is gone", async || !has_partition(&cluster).await)
+        .await;
     assert_eq!(cluster.call("").await.unwrap(), "old");
     cluster.etcd_put("/tables/topics/later", "\"Compact\"").await;
     assert!(
@@ -142,7 +143,8 @@ async fn a_typo_stops_nothing_while_members_are_absent() {
         cluster.assert_no_transfer(Duration::from_secs(1)).await;
         cluster.call("").await.unwrap();
         cluster.etcd_put("/tables/topics/typo", "\"Delete\"").await;
-        until(async || (!cluster.warnings(0).contains("typo")).then_some(())).await;
+        WAIT.until("the warning ends", async || !cluster.warnings(0).contains("typo"))
+            .await;
     }
 }
 
@@ -345,7 +347,11 @@ async fn a_replica_that_has_just_started_does_not_overlook_the_absent_member() {
         cluster.running[1] = Some(cluster.builders[1].clone().start().await.unwrap());
         let is_reviewed =
             |text: &String| text.contains("is skipped") || text.contains("r2 runs another build");
-        let warnings = until(async || Some(cluster.warnings(1)).filter(is_reviewed)).await;
+        let warnings = WAIT
+            .until("the warning", async || {
+                Some(cluster.warnings(1)).filter(is_reviewed)
+            })
+            .await;
         assert!(!warnings.contains("is skipped"), "{warnings}");
     }
 }
@@ -361,6 +367,6 @@ async fn a_priority_counts_only_while_the_build_supports_the_data_version() {
     cluster
         .restart_with(2, |builder| builder.leader_priority(1))
         .await;
-    until(async || cluster.leads(2).then_some(())).await;
+    WAIT.until("replica 2 leads", async || cluster.leads(2)).await;
     cluster.assert_no_transfer(Duration::from_secs(13)).await;
 }

@@ -8,7 +8,7 @@ use quorate::{StoreError, Table, Txn, View};
 use tokio::sync::mpsc;
 use tonic::Response;
 
-use crate::cluster::{Cluster, NUMBERS, put, soon, until};
+use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon};
 use crate::echo;
 
 #[derive(Default)]
@@ -87,7 +87,8 @@ async fn a_view_is_rebuilt_after_a_compaction_or_a_panic_and_skips_a_bad_row() {
     let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
     consumer.is_blocked.store(true, SeqCst);
     let blocked_at = store.txn(put("deleted", 1_000)).await.unwrap();
-    until(async || (consumer.changes.load(SeqCst) == 1).then_some(())).await;
+    WAIT.until("the first change", async || consumer.changes.load(SeqCst) == 1)
+        .await;
     store.txn(Txn::new().delete(NUMBERS, "deleted")).await.unwrap();
     // A replica keeps the last compacted changes for its watchers, up to a size.
     while store.watch(NUMBERS, blocked_at).next().await != Err(StoreError::Compacted) {
@@ -120,8 +121,12 @@ async fn the_view_of_a_replica_that_catches_up_from_a_snapshot_is_right() {
     })
     .await;
     let (follower, leader) = ((cluster.leader().await + 1) % 3, cluster.guard().await);
-    let reaches =
-        async |want| until(async || views[follower].0.read(|sum| (*sum == want).then_some(())).await).await;
+    let reaches = async |want| {
+        WAIT.until("the sum", async || {
+            views[follower].0.read(|sum| (*sum == want).then_some(())).await
+        })
+        .await
+    };
     leader.txn(put("deleted", 1_000)).await.unwrap();
     reaches(1_000).await;
     cluster.running[follower].take().unwrap().shutdown().await;
@@ -134,7 +139,7 @@ async fn the_view_of_a_replica_that_catches_up_from_a_snapshot_is_right() {
     }
     #[allow(deprecated)]
     let replica = cluster.at(cluster.leader().await).replica();
-    until(async || {
+    WAIT.until("a purged log", async || {
         futures_util::future::try_join_all((0..100).map(|_| leader.txn(Txn::new())))
             .await
             .unwrap();

@@ -9,7 +9,7 @@ use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_api::v1::sessions_client::SessionsClient;
 use quorate_client::Worker;
 
-use crate::cluster::{Cluster, soon, until};
+use crate::cluster::{Cluster, WAIT, soon};
 
 #[tokio::test]
 async fn a_follower_lists_and_watches_the_workers_of_a_pool_with_their_labels() {
@@ -124,6 +124,10 @@ async fn only_the_dead_session_ends(replace_leader: impl AsyncFnOnce(&mut Cluste
     tokio::time::sleep(Duration::from_millis(600)).await;
     drop(topologies);
     replace_leader(&mut cluster, leader).await;
-    let left = until(async || Some(list().await).filter(|left| left.len() < 2)).await;
+    let left = WAIT
+        .until("an item is gone", async || {
+            Some(list().await).filter(|left| left.len() < 2)
+        })
+        .await;
     assert_eq!(left[0].session_id, live.id());
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::harness::poll_until;
+use crate::harness::WAIT;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE, pod_host};
 
@@ -202,7 +202,9 @@ fn empty_pods_join_a_later_pod_that_is_a_cluster_of_one() {
             }
             pods.refresh_dns();
             for ordinal in FOUNDERS {
-                let (cluster, _) = poll_until("a member", || pods.replica(ordinal).identity()).await;
+                let (cluster, _) = WAIT
+                    .until("a member", async || pods.replica(ordinal).identity())
+                    .await;
                 assert_eq!(cluster, recovered);
             }
         });

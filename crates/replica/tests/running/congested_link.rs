@@ -6,7 +6,7 @@ use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{in_30s, poll_until, put};
+use crate::harness::{WAIT, in_30s, put};
 use crate::paused;
 use crate::test_network::TestNetwork;
 
@@ -37,7 +37,8 @@ fn catch_up(values: usize, snapshot: SnapshotEvery) -> bool {
         let (begun, store) = (Instant::now(), paused::store(&disks[LAGGING]));
         let defaults = SnapshotEvery::default();
         let follower = paused::start(&network, &PROFILES, LAGGING, store.clone(), defaults).await;
-        poll_until("the follower's Raft runs", || follower.identity()).await;
+        WAIT.until("the follower's Raft runs", async || follower.identity())
+            .await;
         let transfer = Duration::from_secs_f64(BYTES as f64 / BYTES_PER_SECOND);
         while follower.status().applied < last {
             assert!(begun.elapsed() < 2 * transfer, "the follower makes no progress");

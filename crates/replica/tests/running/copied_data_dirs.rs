@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_replica::Readiness;
 use tokio::time::sleep;
 
-use crate::harness::poll_until;
+use crate::harness::WAIT;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE, pod_host};
 
@@ -38,7 +38,9 @@ pub(crate) fn why_not_ready(pods: &Pods, slot: usize) -> String {
 }
 
 pub(crate) async fn fault(pods: &Pods, slot: usize) -> String {
-    let fault = poll_until("a fault", || pods.replica(slot).fault().borrow().clone()).await;
+    let fault = WAIT
+        .until("a fault", async || pods.replica(slot).fault().borrow().clone())
+        .await;
     fault.to_string()
 }
 

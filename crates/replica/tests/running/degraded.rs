@@ -8,7 +8,7 @@ use quorate_replica::{ContactState, Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{in_30s, poll_until, put};
+use crate::harness::{WAIT, in_30s, put};
 use crate::paused;
 use crate::test_network::{Flow, TestNetwork};
 
@@ -243,10 +243,8 @@ fn a_stalled_follower_sends_its_clients_away_only_beside_a_healthy_majority() {
 
             // No other replica could serve these clients now.
             cluster.replicas[2].stop().await;
-            poll_until(warning, || {
-                (*contact.borrow() == ContactState::Good).then_some(())
-            })
-            .await;
+            WAIT.until(warning, async || *contact.borrow() == ContactState::Good)
+                .await;
         });
     }
 }

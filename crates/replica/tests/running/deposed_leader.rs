@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_replica::{Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{create_database, in_30s, poll_until};
+use crate::harness::{WAIT, create_database, in_30s};
 use crate::paused;
 use crate::test_network::{Flow, TestNetwork};
 
@@ -41,7 +41,7 @@ async fn depose(network: &Arc<TestNetwork>) -> Vec<Replica> {
     sleep(DELIVERY_TIME).await;
     network.block(touches_old);
 
-    let new = poll_until("a new leader", || (1..3).find(serves)).await;
+    let new = WAIT.until("a new leader", async || (1..3).find(serves)).await;
     let create = create_database(NEW_DATABASE);
     let created = replicas[new].propose(&create, None, in_30s()).await;
     created.unwrap().outcome.unwrap();

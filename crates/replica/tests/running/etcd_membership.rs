@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::harness::poll_until;
+use crate::harness::WAIT;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE};
 
@@ -35,7 +35,8 @@ fn a_member_publishes_its_client_address_but_a_process_on_a_copied_volume_cannot
         assert!(!is_advertised(&pods, "copy:1"));
 
         pods.start_in_slot(2, advertising(&pods, "new:1", SERVICE)).await;
-        poll_until("the new address", || is_advertised(&pods, "new:1").then_some(())).await;
+        WAIT.until("the new address", async || is_advertised(&pods, "new:1"))
+            .await;
         pods.wait_ready(&ALL).await;
     });
 }

@@ -9,10 +9,11 @@ use quorate_coordinator::{AllocId, CoordinatorRejection, CoordinatorReply};
 use quorate_machine::{Command, Outcome, Rejection, Reply};
 use quorate_replica::{Profile, Replica, Unavailable};
 use quorate_types::limits::{CLIENT_IDLE_MS, PROPOSALS_IN_FLIGHT_MAX};
+use quorate_wait::Wait;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{TIMEOUT, TestCluster, create_database, in_30s, poll_until};
+use crate::harness::{TIMEOUT, TestCluster, WAIT, create_database, in_30s};
 use crate::paused;
 use crate::test_network::TestNetwork;
 
@@ -74,12 +75,9 @@ impl Writers {
     }
 
     async fn wait_for(&self, completed: usize) {
-        let enough = async {
-            while self.completed.load(Ordering::Relaxed) < completed {
-                sleep(Duration::from_micros(100)).await;
-            }
-        };
-        timeout(TIMEOUT, enough).await.expect("writes continue");
+        let wait = Wait::new(TIMEOUT, Duration::from_micros(100));
+        let is_enough = async || self.completed.load(Ordering::Relaxed) >= completed;
+        wait.until("writes continue", is_enough).await;
     }
 
     async fn finish(mut self) -> (Vec<u64>, usize) {
@@ -293,7 +291,10 @@ fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
         network.block(move |flow| flow.caller == candidate && flow.callee == voter && flow.is_response);
         replicas[0].stop().await;
         let named = || Some(replicas[voter].leadership().borrow().leader.as_ref()?.node);
-        poll_until("a vote", || named().filter(|named| *named == node(candidate))).await;
+        WAIT.until("a vote", async || {
+            named().filter(|named| *named == node(candidate))
+        })
+        .await;
 
         replicas[candidate].stop().await;
         let deadline = Instant::now() + Duration::from_secs(2);

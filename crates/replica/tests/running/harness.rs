@@ -19,10 +19,12 @@ use quorate_replica::{
 };
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, SnapshotId, Store};
 use quorate_types::MemberName;
+use quorate_wait::Wait;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout of every wait. It is generous, so that slow machines do not fail tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const WAIT: Wait = Wait::new(TIMEOUT, Duration::from_millis(1));
 
 /// A replica on a runtime of its own, so that it can be killed.
 pub(crate) struct Node {
@@ -282,7 +284,8 @@ impl TestCluster {
 
     pub(crate) async fn leader(&self) -> usize {
         let serves = |index: &usize| self.replica(*index).leadership().borrow().serving;
-        poll_until("a leader", || self.nodes.keys().copied().find(serves)).await
+        WAIT.until("a leader", async || self.nodes.keys().copied().find(serves))
+            .await
     }
 
     pub(crate) fn replica(&self, index: usize) -> &Replica {
@@ -304,19 +307,6 @@ impl Drop for TestCluster {
             node.runtime.shutdown_background();
         }
     }
-}
-
-/// Polls `check` until it returns a value. Panics with `what` after [`TIMEOUT`].
-pub(crate) async fn poll_until<T>(what: &str, check: impl Fn() -> Option<T>) -> T {
-    let polling = async {
-        loop {
-            match check() {
-                Some(found) => return found,
-                None => sleep(Duration::from_millis(1)).await,
-            }
-        }
-    };
-    timeout(TIMEOUT, polling).await.expect(what)
 }
 
 pub(crate) fn put(key: usize, bytes: usize) -> Command {

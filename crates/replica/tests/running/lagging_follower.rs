@@ -5,7 +5,7 @@ use quorate_coordinator::AllocId;
 use quorate_machine::Command;
 use quorate_replica::{Readiness, SnapshotEvery};
 
-use crate::harness::{TestCluster, in_30s, poll_until, put};
+use crate::harness::{TestCluster, WAIT, in_30s, put};
 
 #[tokio::test]
 #[ignore = "in real time; the gate runs it"]
@@ -25,7 +25,8 @@ async fn an_interrupted_snapshot_transfer_resumes() {
         for number in 0..450 {
             cluster.propose(leader, put(number, 8 * 1_024)).await.unwrap();
         }
-        poll_until("a purged log", || cluster.replica(leader).status().purged).await;
+        WAIT.until("a purged log", async || cluster.replica(leader).status().purged)
+            .await;
         let mut file = cluster.nodes[&leader]
             .store
             .open_snapshot()
@@ -46,7 +47,10 @@ async fn an_interrupted_snapshot_transfer_resumes() {
         cluster.partial_snapshot = Some((id, bytes));
         cluster.start(lagging).await;
         // A read fails until the replica has started Raft, so wait for that first.
-        poll_until("the follower starts", || cluster.replica(lagging).identity()).await;
+        WAIT.until("the follower starts", async || {
+            cluster.replica(lagging).identity()
+        })
+        .await;
 
         let want = cluster.replica(leader).read(in_30s()).await.unwrap();
         let got = cluster.replica(lagging).read_anywhere(in_30s()).await.unwrap();
@@ -70,7 +74,7 @@ async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
 
     let replica = cluster.replica(lagging);
     let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
-    let applied = poll_until("the follower is ready", is_ready).await;
+    let applied = WAIT.until("the follower is ready", async || is_ready()).await;
     assert!(applied >= last, "ready at {applied:?} of {last:?}");
 }
 
@@ -99,7 +103,7 @@ async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
 
         let replica = cluster.replica(lagging);
         let is_ready = || (replica.readiness() == Readiness::Ready).then(|| replica.status().applied);
-        let applied = poll_until("the follower is ready", is_ready).await;
+        let applied = WAIT.until("the follower is ready", async || is_ready()).await;
         let applied = applied.map_or(0, |applied| applied.0);
         assert!(applied >= (BATCHES - 5) * 1_000, "{name}: ready at {applied}");
     }

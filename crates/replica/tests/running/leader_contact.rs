@@ -9,7 +9,7 @@ use quorate_replica::{ContactState, Profile, Readiness, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
-use crate::harness::{in_30s, poll_until};
+use crate::harness::{WAIT, in_30s};
 use crate::paused;
 use crate::test_network::{Flow, TestNetwork};
 
@@ -56,9 +56,9 @@ fn a_replica_without_a_working_leader_notices() {
             assert_eq!(cut_off(&replicas), want, "{name}");
             assert_eq!(not_ready(&replicas), want, "{name}");
             network.unblock_all();
-            poll_until(name, || lost(&replicas).is_empty().then_some(())).await;
-            poll_until(name, || cut_off(&replicas).is_empty().then_some(())).await;
-            poll_until(name, || not_ready(&replicas).is_empty().then_some(())).await;
+            WAIT.until(name, async || lost(&replicas).is_empty()).await;
+            WAIT.until(name, async || cut_off(&replicas).is_empty()).await;
+            WAIT.until(name, async || not_ready(&replicas).is_empty()).await;
         });
     }
 }
@@ -127,10 +127,8 @@ fn a_failover_by_timeout_is_not_a_lost_leader() {
             let replicas = paused::cluster(&network, &[profile; 3]).await;
             let followers = [replicas[1].leader_lost(), replicas[2].leader_lost()];
             network.block(|flow| flow.caller == 0 || flow.callee == 0);
-            poll_until("the old leader notices", || {
-                (lost(&replicas) == [0]).then_some(())
-            })
-            .await;
+            WAIT.until("the old leader notices", async || lost(&replicas) == [0])
+                .await;
             for follower in followers {
                 assert!(!follower.has_changed().unwrap(), "{profile}");
             }

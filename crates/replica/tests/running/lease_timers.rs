@@ -12,7 +12,7 @@ use quorate_machine::Command;
 use quorate_replica::{HolderEvent, HolderEventKind, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{in_30s, poll_until};
+use crate::harness::{WAIT, in_30s};
 use crate::paused;
 use crate::test_network::TestNetwork;
 
@@ -55,7 +55,8 @@ impl Cluster {
     async fn leader(&self) -> usize {
         let view = |index: usize| self.replicas[index].leadership().borrow().clone();
         let newest = || (0..3).max_by_key(|index| (view(*index).term, view(*index).serving));
-        poll_until("a leader", || newest().filter(|index| view(*index).serving)).await
+        WAIT.until("a leader", async || newest().filter(|index| view(*index).serving))
+            .await
     }
 
     /// Moves leadership to the next of the first `among` replicas.

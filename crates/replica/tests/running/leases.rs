@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_kv::{KvCommand, KvOp, KvPut, KvRange, KvRejection, KvReply, KvTxn};
 use quorate_machine::{Command, Rejection, Reply};
 use quorate_replica::Replica;
+use quorate_wait::Wait;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{TIMEOUT, TestCluster, in_30s};
@@ -49,12 +50,9 @@ async fn exists(replica: &Replica, key: &'static str) -> bool {
 }
 
 async fn wait_for_expiry(replica: &Replica, key: &'static str) {
-    let gone = async {
-        while exists(replica, key).await {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(TIMEOUT, gone).await.expect("the lease expires");
+    let wait = Wait::new(TIMEOUT, Duration::from_millis(5));
+    wait.until("the lease expires", async || !exists(replica, key).await)
+        .await;
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
 
-use crate::harness::{TestCluster, in_30s, poll_until, put_command};
+use crate::harness::{TestCluster, WAIT, in_30s, put_command};
 use crate::paused;
 use crate::test_network::TestNetwork;
 
@@ -34,16 +34,16 @@ async fn the_log_is_purged_every_64_mib_and_the_last_64_mib_are_kept() {
     };
 
     let first = write_64_mib().await;
-    let snapshot = poll_until("a snapshot", || replica.status().snapshot).await;
+    let snapshot = WAIT.until("a snapshot", async || replica.status().snapshot).await;
     assert!(snapshot >= first);
     assert_eq!(replica.status().purged, None);
 
     let second = write_64_mib().await;
     assert_eq!(
-        poll_until("a purged log", || replica.status().purged).await,
+        WAIT.until("a purged log", async || replica.status().purged).await,
         first
     );
-    poll_until("a second snapshot", || {
+    WAIT.until("a second snapshot", async || {
         replica.status().snapshot.filter(|at| *at >= second)
     })
     .await;
@@ -69,13 +69,13 @@ fn a_later_snapshot_does_not_reduce_the_target_index_of_a_delayed_purge() {
         for _ in 0..128 {
             indexes.push(leader.propose(&large, None, in_30s()).await.unwrap().index);
         }
-        poll_until("a second snapshot", || {
+        WAIT.until("a second snapshot", async || {
             leader.status().snapshot.filter(|at| *at >= indexes[127])
         })
         .await;
         assert!(leader.status().purged <= acknowledged);
         network.unblock_all();
-        poll_until("the purge of the first 64 MiB", || {
+        WAIT.until("the purge of the first 64 MiB", async || {
             leader.status().purged.filter(|upto| *upto == indexes[63])
         })
         .await;

@@ -8,7 +8,7 @@ use quorate_coordinator::{DataCommand, RowRequest, SegmentState};
 use quorate_state::PageRequest;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{TestCluster, in_30s, poll_until, put};
+use crate::harness::{TestCluster, WAIT, in_30s, put};
 use crate::planning::create_collection;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -62,7 +62,7 @@ async fn a_rolling_restart_onto_wrong_clocks_does_not_move_log_time() {
                 .ok()
                 .filter(|ms| *ms > 3_000_000)
         };
-        poll_until("the leader's time", skew).await;
+        WAIT.until("the leader's time", async || skew()).await;
     }
     assert!(stamp(&cluster).await - before < HOUR_MS / 2);
 }
@@ -107,12 +107,12 @@ async fn a_start_with_a_clock_ahead_purges_nothing_early() {
     cluster.leader().await;
     let state = |id| Some(image(&cluster).segment(collection, id)?.state);
     // The plan that seals the old segment would also purge the dropped one.
-    poll_until("a plan", || {
+    WAIT.until("a plan", async || {
         state(growing).filter(|state| *state != SegmentState::Growing)
     })
     .await;
     stamp(&cluster).await;
     assert_eq!(state(dropped), Some(SegmentState::Dropped));
     cluster.skipped_ms.store(3 * HOUR_MS, Ordering::Relaxed);
-    poll_until("the purge", || state(dropped).is_none().then_some(())).await;
+    WAIT.until("the purge", async || state(dropped).is_none()).await;
 }

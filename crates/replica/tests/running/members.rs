@@ -10,7 +10,7 @@ use quorate_replica::{MemberChange, MemberError};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{TIMEOUT, TestCluster, in_30s, poll_until};
+use crate::harness::{TIMEOUT, TestCluster, WAIT, in_30s};
 
 fn change(promote: &[NodeId], remove: &[NodeId], force: bool) -> MemberChange {
     MemberChange {
@@ -32,18 +32,15 @@ pub(crate) fn node_id(cluster: &TestCluster, index: usize) -> NodeId {
 
 /// Waits until all liveness connections (links) are up, because a change needs enough reachable members.
 pub(crate) async fn wait_for_links(cluster: &TestCluster) {
-    let linked = async {
-        for node in cluster.nodes.values() {
-            while node.replica.status().peers.iter().any(|peer| !peer.linked) {
-                sleep(Duration::from_millis(1)).await;
-            }
-        }
-    };
-    timeout(TIMEOUT, linked).await.expect("links come up");
+    for node in cluster.nodes.values() {
+        let is_linked = async || node.replica.status().peers.iter().all(|peer| peer.linked);
+        WAIT.until("links come up", is_linked).await;
+    }
 }
 
 async fn await_join(cluster: &TestCluster, index: usize) -> NodeId {
-    poll_until("the replica joins", || cluster.replica(index).identity()).await;
+    WAIT.until("the replica joins", async || cluster.replica(index).identity())
+        .await;
     node_id(cluster, index)
 }
 

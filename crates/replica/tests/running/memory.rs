@@ -11,12 +11,14 @@ use quorate_kv::{KvCommand, KvOp, KvPut, KvRange, KvTxn};
 use quorate_machine::{Command, RequestId};
 use quorate_replica::{ProcessMemory, Profile, Replica, successor_fitness};
 use quorate_types::ClientId;
+use quorate_wait::Wait;
 
-use crate::harness::{TIMEOUT, TestCluster, in_30s, poll_until};
+use crate::harness::{TIMEOUT, TestCluster, WAIT, in_30s};
 
 /// The state may take a quarter of this, and counts as a cause of high memory use from an eighth.
 const LIMIT: u64 = 800_000;
 const LEASE: i64 = 1;
+const SLOW_WAIT: Wait = Wait::new(TIMEOUT, Duration::from_millis(20));
 
 #[derive(Default)]
 struct Process {
@@ -114,15 +116,6 @@ async fn has_alarm(replica: &Replica) -> bool {
     replica.has_memory_alarm()
 }
 
-async fn until(condition: impl Fn() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, wait).await.unwrap();
-}
-
 fn warns(replica: &Replica, text: &str) -> bool {
     replica
         .status()
@@ -149,7 +142,9 @@ async fn a_full_state_rejects_only_growth_until_leases_are_revoked() {
     join_all((2..100).map(|lease| write(leader, grant(lease)))).await;
     write(leader, put([0], 120_000)).await;
     for (replica, _) in &hosts {
-        until(|| warns(replica, "memory is short")).await;
+        SLOW_WAIT
+            .until("the warning", async || warns(replica, "memory is short"))
+            .await;
         assert!(replica.metrics_text().contains("quorate_memory_alarm 1"));
         for command in [put([1], 1), grant(100), create("b")] {
             assert!(
@@ -181,7 +176,9 @@ async fn a_full_state_rejects_only_growth_until_leases_are_revoked() {
     write(leader, DropDatabase { name: "a".to_owned() }.into()).await;
     join_all((2..100).map(|lease| write(leader, KvCommand::RevokeLease { lease }.into()))).await;
     for (replica, _) in &hosts {
-        until(|| !replica.has_memory_alarm()).await;
+        SLOW_WAIT
+            .until("the alarm ends", async || !replica.has_memory_alarm())
+            .await;
         write(replica, put([1], 1)).await;
     }
 }
@@ -204,11 +201,12 @@ async fn memory_that_is_not_the_states_raises_no_alarm_on_any_host() {
     write(&hosts[0].0, put([0], 120_000)).await;
     for (replica, process) in &hosts {
         process.releasable.store(LIMIT / 2, SeqCst);
-        until(|| {
-            assert!(!replica.has_memory_alarm());
-            process.releasable.load(SeqCst) == 0
-        })
-        .await;
+        SLOW_WAIT
+            .until("the release", async || {
+                assert!(!replica.has_memory_alarm());
+                process.releasable.load(SeqCst) == 0
+            })
+            .await;
         assert!(!has_alarm(replica).await);
     }
 }
@@ -231,13 +229,17 @@ async fn a_leader_near_its_limit_rejects_forwarded_growth_and_each_advice_helps(
     );
     write(&follower, KvCommand::RevokeLease { lease: LEASE }.into()).await;
     compact(&follower).await;
-    until(|| !leader.has_memory_alarm()).await;
+    SLOW_WAIT
+        .until("the alarm ends", async || !leader.has_memory_alarm())
+        .await;
 
     write(&follower, grant(LEASE)).await;
     write(&follower, put([0], 120_000)).await;
     assert!(has_alarm(&leader).await && warns(&leader, "raise the limit to 12544 MiB"));
     process.limit.store(12_544 << 20, SeqCst);
-    until(|| !warns(&leader, "memory")).await;
+    SLOW_WAIT
+        .until("the warning ends", async || !warns(&leader, "memory"))
+        .await;
     write(&follower, put([1], 1)).await;
 }
 
@@ -312,13 +314,11 @@ async fn a_replica_with_an_alarm_is_not_chosen_as_the_successor() {
     full.1.limit.store(LIMIT, SeqCst);
     full.1.used.store(LIMIT, SeqCst);
     let fitness = |replica: &Replica| successor_fitness(&leader, replica.status().node.unwrap());
-    poll_until("the alarm", || full.0.has_memory_alarm().then_some(())).await;
+    WAIT.until("the alarm", async || full.0.has_memory_alarm()).await;
     // This outlasts the next report, and any lag from the put.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    poll_until("its report", || {
-        (fitness(&full.0) < fitness(&other.0)).then_some(())
-    })
-    .await;
+    WAIT.until("its report", async || fitness(&full.0) < fitness(&other.0))
+        .await;
     let leadership = leader.transfer_leadership(None, in_30s()).await.unwrap();
     assert_eq!(leadership.leader.map(|member| member.node), other.0.status().node);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::copied_data_dirs::{ALL, CHECK_TIME, COPY_SLOT, set_blocked, three_pod_cluster, why_not_ready};
-use crate::harness::poll_until;
+use crate::harness::WAIT;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE, pod_host};
 
@@ -66,7 +66,7 @@ fn replicas_that_cannot_reach_themselves_restart_together_and_warn_only_if_no_pe
         sleep(3 * CHECK_TIME).await;
         assert_eq!(ALL.map(warns), [false, true, false]);
         pods.refresh_dns();
-        poll_until("no warning", || (!warns(1)).then_some(())).await;
+        WAIT.until("no warning", async || !warns(1)).await;
     });
 }
 
@@ -88,7 +88,10 @@ fn a_majority_moves_once_the_remaining_replica_lists_the_new_addresses() {
         // Interrupt the move as soon as it has been accepted.
         pods.stop(0).await;
         start_listing(&mut pods, 0, 0, &[1, 2]).await;
-        poll_until("an accepted move", || pods.replica(COPY_SLOT + 1).identity()).await;
+        WAIT.until("an accepted move", async || {
+            pods.replica(COPY_SLOT + 1).identity()
+        })
+        .await;
         assert_eq!(moved_members(&pods), 0);
         let slots = [0, COPY_SLOT + 1, COPY_SLOT + 2];
         for (ordinal, slot) in slots.into_iter().enumerate() {
@@ -96,7 +99,8 @@ fn a_majority_moves_once_the_remaining_replica_lists_the_new_addresses() {
             start_listing(&mut pods, ordinal, slot, &[1, 2]).await;
         }
         pods.wait_ready(&slots).await;
-        poll_until("the new addresses", || (moved_members(&pods) == 2).then_some(())).await;
+        WAIT.until("the new addresses", async || moved_members(&pods) == 2)
+            .await;
     });
 }
 

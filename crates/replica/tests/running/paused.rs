@@ -11,7 +11,7 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use quorate_types::MemberName;
 use tokio::time::sleep;
 
-use crate::harness::{in_30s, poll_until};
+use crate::harness::{WAIT, in_30s};
 use crate::test_network::TestNetwork;
 
 /// Runs `test` on one thread, with a paused clock and seeded randomness.
@@ -61,7 +61,9 @@ pub(crate) async fn cluster_with_orphan_grace(
 
 async fn make_first_replica_leader(replicas: Vec<Replica>) -> Vec<Replica> {
     let is_leader = |index: &usize| replicas[*index].leadership().borrow().serving;
-    let elected = poll_until("a leader", || (0..replicas.len()).find(is_leader)).await;
+    let elected = WAIT
+        .until("a leader", async || (0..replicas.len()).find(is_leader))
+        .await;
     sleep(Duration::from_secs(3)).await;
     if elected != 0 {
         let (_, node) = replicas[0].identity().unwrap();

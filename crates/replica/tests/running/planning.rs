@@ -9,7 +9,8 @@ use quorate_coordinator::{
 };
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_types::limits::SESSION_TTL_MS_MAX;
-use tokio::time::{Instant, sleep, timeout};
+use quorate_wait::Wait;
+use tokio::time::Instant;
 
 use crate::harness::{TIMEOUT, TestCluster, in_30s};
 
@@ -93,23 +94,18 @@ async fn acknowledge(cluster: &TestCluster, name: &str) {
 
 /// Waits until each worker has the wanted number of channels, and acknowledges their assignments meanwhile.
 async fn wait_for_channels(cluster: &TestCluster, want: &[(&str, u64)]) {
-    let reached = async {
-        loop {
-            for (name, _) in want {
-                acknowledge(cluster, name).await;
-            }
-            let leader = cluster.leader().await;
-            let image = cluster.replica(leader).read(in_30s()).await.unwrap();
-            let count = |name: &str| Some(image.worker(session(&image, name)?.work_as?)?.load(KIND).count);
-            if want.iter().all(|(name, channels)| count(name) == Some(*channels)) {
-                return;
-            }
-            sleep(Duration::from_millis(5)).await;
+    let is_reached = async || {
+        for (name, _) in want {
+            acknowledge(cluster, name).await;
         }
+        let leader = cluster.leader().await;
+        let image = cluster.replica(leader).read(in_30s()).await.unwrap();
+        let count = |name: &str| Some(image.worker(session(&image, name)?.work_as?)?.load(KIND).count);
+        want.iter().all(|(name, channels)| count(name) == Some(*channels))
     };
-    timeout(TIMEOUT, reached)
-        .await
-        .unwrap_or_else(|_| panic!("timed out waiting for the channel counts {want:?}"));
+    let wait = Wait::new(TIMEOUT, Duration::from_millis(5));
+    wait.until(&format!("the channel counts {want:?}"), is_reached)
+        .await;
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use tokio::io::duplex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{create_database, in_30s, poll_until};
+use crate::harness::{WAIT, create_database, in_30s};
 use crate::paused::store;
 
 pub(crate) const SERVICE: &str = "peers.svc";
@@ -72,7 +72,9 @@ impl Pods {
         self.wait_ready(&[0, 1, 2]).await;
         let mut change = MemberChange::default();
         for ordinal in 3..size {
-            let (_, node) = poll_until("a learner", || self.replica(ordinal).identity()).await;
+            let (_, node) = WAIT
+                .until("a learner", async || self.replica(ordinal).identity())
+                .await;
             change.promote.insert(node);
         }
         sleep(Duration::from_secs(2)).await;
@@ -189,7 +191,8 @@ impl Pods {
     pub(crate) async fn wait_ready(&self, ordinals: &[usize]) -> Duration {
         let began = Instant::now();
         let is_ready = |ordinal: &usize| self.replica(*ordinal).readiness() == Readiness::Ready;
-        poll_until("ready pods", || ordinals.iter().all(is_ready).then_some(())).await;
+        WAIT.until("ready pods", async || ordinals.iter().all(is_ready))
+            .await;
         began.elapsed()
     }
 

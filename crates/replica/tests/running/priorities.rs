@@ -8,12 +8,12 @@ use quorate_store::MemoryDisk;
 use quorate_types::Term;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{in_30s, poll_until, put};
+use crate::harness::{WAIT, in_30s, put};
 use crate::paused;
 use crate::test_network::TestNetwork;
 
 /// Longer than a healthy replica waits for the leadership.
-const WAIT: Duration = Duration::from_secs(14);
+const TRANSFER_DELAY: Duration = Duration::from_secs(14);
 
 struct Cluster {
     network: Arc<TestNetwork>,
@@ -47,10 +47,8 @@ impl Cluster {
 
     async fn time_until_leader(&self, index: usize) -> Duration {
         let (began, leadership) = (Instant::now(), self.replicas[index].leadership());
-        poll_until("the expected leader", || {
-            leadership.borrow().serving.then_some(())
-        })
-        .await;
+        WAIT.until("the expected leader", async || leadership.borrow().serving)
+            .await;
         began.elapsed()
     }
 
@@ -66,7 +64,7 @@ impl Cluster {
             .unwrap()
             .0
             .unwrap();
-        sleep(WAIT).await;
+        sleep(TRANSFER_DELAY).await;
         assert_eq!(self.term(), term);
     }
 }
@@ -136,7 +134,7 @@ fn a_replica_that_is_down_for_all_does_not_keep_the_preferred_one_from_leading()
     paused::run(async {
         let cluster = Cluster::new([1, 0, 0]).await;
         cluster.network.block(|flow| flow.touches(1));
-        assert!(cluster.time_until_leader(0).await < 2 * WAIT);
+        assert!(cluster.time_until_leader(0).await < 2 * TRANSFER_DELAY);
     });
 }
 

@@ -7,7 +7,7 @@ use quorate_types::Index;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::harness::{create_database, in_30s, poll_until};
+use crate::harness::{WAIT, create_database, in_30s};
 use crate::paused;
 use crate::test_network::TestNetwork;
 
@@ -34,10 +34,8 @@ fn writes_delayed_by_an_election_keep_their_order() {
         let (_, node) = new.identity().unwrap();
         tokio::spawn(async move { old.transfer_leadership(Some(node), in_30s()).await });
         let leadership = new.leadership();
-        poll_until("an election", || {
-            leadership.borrow().leader.is_none().then_some(())
-        })
-        .await;
+        WAIT.until("an election", async || leadership.borrow().leader.is_none())
+            .await;
 
         let mut writes = Vec::new();
         for number in 0..DELAYED_WRITES {

@@ -4,7 +4,7 @@ use quorate_replica::{MemberChange, MemberError, Relocation};
 use quorate_types::NodeId;
 use tokio::time::timeout;
 
-use crate::harness::{TIMEOUT, TestCluster, create_database, in_30s, poll_until};
+use crate::harness::{TIMEOUT, TestCluster, WAIT, create_database, in_30s};
 use crate::members::{node_id, wait_for_links};
 
 /// Asks replica `at` to change the address of `node` to the listed address of replica `index`.
@@ -115,7 +115,8 @@ async fn a_single_member_records_its_new_address_only_when_it_restarts_there() {
     let known_leader = || cluster.replica(0).leadership().borrow().leader.clone();
     let is_there =
         || known_leader().filter(|leader| leader.client_address == cluster.listed[0].client_address);
-    poll_until("clients are sent to the new address", is_there).await;
+    WAIT.until("clients are sent to the new address", async || is_there())
+        .await;
     update(&cluster, 0, id, 0).await.unwrap();
 }
 
@@ -128,7 +129,9 @@ async fn a_single_member_that_has_moved_can_grow_at_once() {
     cluster.start(0).await;
     let learner = cluster.join().await;
     let leadership = cluster.replica(learner).leadership();
-    let leader = poll_until("a leader", || leadership.borrow().leader.clone()).await;
+    let leader = WAIT
+        .until("a leader", async || leadership.borrow().leader.clone())
+        .await;
     assert_eq!(leader.client_address, cluster.listed[0].client_address);
     let write = cluster
         .replica(learner)

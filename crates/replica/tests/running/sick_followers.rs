@@ -10,7 +10,7 @@ use quorate_replica::{Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
-use crate::harness::{in_30s, poll_until, put};
+use crate::harness::{WAIT, in_30s, put};
 use crate::log_size::large_entry;
 use crate::paused;
 use crate::test_network::TestNetwork;
@@ -40,8 +40,8 @@ async fn write_small_entries(leader: &Replica, count: usize) {
 
 async fn wait_until_caught_up(follower: &Replica, leader: &Replica) {
     let applied = leader.status().applied;
-    poll_until("a current follower", || {
-        (follower.status().applied >= applied).then_some(())
+    WAIT.until("a current follower", async || {
+        follower.status().applied >= applied
     })
     .await;
 }
@@ -101,7 +101,7 @@ fn a_slow_follower_catches_up_although_its_snapshot_is_outdated_on_arrival() {
             leader.propose(&put(key, 10_000), None, in_30s()).await.unwrap();
         }
         write_small_entries(leader, 300).await;
-        poll_until("a purge", || leader.status().purged).await;
+        WAIT.until("a purge", async || leader.status().purged).await;
 
         // A transfer takes about nine seconds, and the leader takes a snapshot every three.
         network.limit_bandwidth(0, 130_000.0);

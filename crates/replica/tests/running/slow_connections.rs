@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use quorate_replica::ChangeReason;
 use tokio::time::sleep;
 
-use crate::harness::poll_until;
+use crate::harness::WAIT;
 use crate::paused::run;
 use crate::pods::{Pods, SERVICE};
 
@@ -69,7 +69,7 @@ fn a_crash_is_detected_as_such_while_dns_hangs() {
         let old = leader(&pods, &ALL).unwrap();
         pods.stop(old).await;
         let others = Vec::from_iter(ALL.into_iter().filter(|ordinal| *ordinal != old));
-        let new = poll_until("a new leader", || leader(&pods, &others)).await;
+        let new = WAIT.until("a new leader", async || leader(&pods, &others)).await;
         let change = pods.replica(new).status().last_change.unwrap();
         assert_eq!(change.reason, ChangeReason::Crash);
     });

@@ -8,7 +8,7 @@ use quorate_replica::{ChangeReason, Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{create_database, in_30s, poll_until};
+use crate::harness::{WAIT, create_database, in_30s};
 use crate::log_size::large_entry;
 use crate::paused;
 use crate::test_network::TestNetwork;
@@ -152,7 +152,8 @@ fn a_cluster_forms_and_restarts_on_slow_disks_of_different_speeds() {
                 cluster.replicas.push(replica.await);
             }
             let serves = |replica: &Replica| replica.leadership().borrow().serving;
-            poll_until("a leader", || cluster.replicas.iter().position(serves)).await;
+            WAIT.until("a leader", async || cluster.replicas.iter().position(serves))
+                .await;
             cluster.write(0, name).await;
             assert!(cluster.term() <= term_max, "{name} in term {}", cluster.term());
             join_all(cluster.replicas.iter().map(Replica::stop)).await;
@@ -190,7 +191,9 @@ fn a_leader_with_a_stalled_disk_steps_down_once_the_other_disks_recover() {
         }
         let followers = cluster.replicas[1..].iter();
         let serves = |replica: &&Replica| replica.leadership().borrow().serving;
-        let next = poll_until("another leader", || followers.clone().find(serves)).await;
+        let next = WAIT
+            .until("another leader", async || followers.clone().find(serves))
+            .await;
         assert_eq!(next.status().last_change.unwrap().reason, ChangeReason::Timeout);
     });
 }
@@ -204,7 +207,8 @@ fn a_deposed_leader_stops_although_its_disk_hangs() {
         let write = old.propose_anywhere(create_database("unsynced"), Instant::now() + SLOW_SYNC);
         let _ = write.await;
         let leads = |replica: &&Replica| replica.leadership().borrow().serving;
-        poll_until("a new leader", || cluster.replicas[1..].iter().find(leads)).await;
+        WAIT.until("a new leader", async || cluster.replicas[1..].iter().find(leads))
+            .await;
         // The old leader now waits for the disk to save its new vote.
         sleep(SLOW_SYNC).await;
         let stop = async {

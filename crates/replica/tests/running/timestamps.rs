@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::harness::{TIMEOUT, TestCluster, in_30s, poll_until};
+use crate::harness::{TIMEOUT, TestCluster, WAIT, in_30s};
 use quorate_replica::{ClockSkew, Replica, TimestampError, Unavailable};
 use quorate_types::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
@@ -106,7 +106,7 @@ async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
     let await_responses = async || {
         let before = shared.responses.load(Ordering::SeqCst);
         let is_enough = || shared.responses.load(Ordering::SeqCst) >= before + 200;
-        poll_until("more responses", || is_enough().then_some(())).await;
+        WAIT.until("more responses", async || is_enough()).await;
     };
     await_responses().await;
     for round in 0..6 {

@@ -7,6 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
+use quorate_wait::Wait;
+
+const WAIT: Wait = Wait::new(Duration::from_secs(10), Duration::from_millis(10));
+
 /// The file system; unmounted when dropped.
 pub struct LoopDevice {
     dir: tempfile::TempDir,
@@ -97,12 +101,14 @@ impl LoopDevice {
             Err(error) if error.contains("target is busy") => None,
             outcome => Some(outcome),
         };
-        poll(unmounted).ok_or_else(|| "the file system is used by another process".to_owned())??;
+        WAIT.try_block_until(unmounted)
+            .ok_or_else(|| "the file system is used by another process".to_owned())??;
         // The loop device is released a little later. Until then the file system may still exist, and a new
         // mount would reuse it.
         let losetup = || Command::new("losetup").arg("-j").arg(self.image()).output();
         let gone = || losetup().is_ok_and(|output| output.status.success() && output.stdout.is_empty());
-        poll(|| gone().then_some(())).ok_or_else(|| "the loop device is still attached".to_owned())
+        WAIT.try_block_until(gone)
+            .ok_or_else(|| "the loop device is still attached".to_owned())
     }
 
     /// From now on every write and flush fails, and what the device has not received is lost: the journal is
@@ -152,16 +158,6 @@ impl Drop for LoopDevice {
             let _ = self.unmount();
         }
     }
-}
-
-fn poll<T>(check: impl Fn() -> Option<T>) -> Option<T> {
-    (0..500).find_map(|_| {
-        let value = check();
-        if value.is_none() {
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        value
-    })
 }
 
 fn command(name: &str, options: &[&str], paths: &[&Path]) -> Result<(), String> {

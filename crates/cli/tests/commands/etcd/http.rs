@@ -71,7 +71,8 @@ async fn the_metrics_port_honors_the_accept_header_and_serves_etcd_health_probes
         "etcd_cluster_version{cluster_version=\"3.5\"} 1",
     ] {
         let scrape = || request(metrics, "GET /metrics", "", "");
-        wait_until(sample, async || scrape().lines().any(|line| line == sample)).await;
+        WAIT.until(sample, async || scrape().lines().any(|line| line == sample))
+            .await;
     }
     for (accept, is_prometheus_text) in [
         ("text/plain; version=0.0.4", true),
@@ -118,7 +119,7 @@ async fn listing_members_without_a_login_needs_a_setting_that_the_log_suggests()
     let default_member = host.start(&url_flags(clients, peers)).ready();
     enable_auth(&format!("127.0.0.1:{clients}")).await;
     assert_eq!(lists(), ["400", "400"]);
-    wait_until("the log suggests the setting", async || {
+    WAIT.until("the log suggests the setting", async || {
         default_member.log().matches("auth.open_member_list").count() == 1
     })
     .await;
@@ -144,7 +145,7 @@ async fn a_member_that_waits_for_its_cluster_is_live_but_reports_no_read() {
         url(second),
         url(third)
     ));
-    wait_until("the client port is open", async || {
+    WAIT.until("the client port is open", async || {
         TcpStream::connect(("127.0.0.1", clients)).is_ok()
     })
     .await;

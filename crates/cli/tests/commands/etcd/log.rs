@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{EtcdHost, MemberProcess, get, put, unused_ports, url_flags, wait_until};
+use super::{EtcdHost, MemberProcess, WAIT, get, put, unused_ports, url_flags};
 
 #[tokio::test]
 async fn a_replica_serves_while_its_log_is_blocked_and_counts_the_dropped_lines() {
@@ -53,7 +53,7 @@ async fn the_json_log_has_etcds_ready_line_and_one_level_in_each_line() {
     let (host, [clients, peers]) = (EtcdHost::new(), unused_ports());
     let member = host.start(&url_flags(clients, peers));
     for text in ["ready to serve client requests", "\"feature_level\":"] {
-        wait_until(text, async || member.log().contains(text)).await;
+        WAIT.until(text, async || member.log().contains(text)).await;
         put(clients, "value").await;
     }
     for line in member

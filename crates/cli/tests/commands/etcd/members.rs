@@ -24,7 +24,8 @@ pub(super) async fn add_member(port: u16, peer_port: u16, is_learner: bool) -> u
 
 async fn wait_until_listed(port: u16, name: &str, peers: u16, clients: u16) {
     let want = format!("{name} {} {}", url(peers), url(clients));
-    wait_until(&want, async || voters(port).await.contains(&want)).await;
+    WAIT.until(&want, async || voters(port).await.contains(&want))
+        .await;
 }
 
 #[tokio::test]
@@ -51,7 +52,7 @@ async fn a_joining_member_fails_before_member_add_and_starts_as_a_learner_after_
     let _b = host.start(&line).ready();
     assert_eq!(voters(a_clients).await.len(), 1);
     let mut cluster = ClusterClient::connect(url(a_clients)).await.unwrap();
-    wait_until("the promotion", async || {
+    WAIT.until("the promotion", async || {
         cluster.member_promote(MemberPromoteRequest { id }).await.is_ok()
     })
     .await;
@@ -99,7 +100,7 @@ async fn two_members_form_a_cluster_and_publish_changed_settings() {
     let [a_clients, a_peers, b_clients, b_peers, new_clients] = unused_ports();
     let list = format!("--initial-cluster a={},b={}", url(a_peers), url(b_peers));
     let a = host.start(&format!("--name a {list} {}", url_flags(a_clients, a_peers)));
-    wait_until("the log message about the missing member", async || {
+    WAIT.until("the log message about the missing member", async || {
         a.log().contains("forms only when all of its members")
     })
     .await;
@@ -153,7 +154,8 @@ async fn a_restored_member_needs_only_its_two_ports() {
         // Quorate's crash-detection connections share the peer port, so no third port is needed.
         let shared = format!("\"liveness_address\":\"127.0.0.1:{peers}\"");
         let members = || parse_json(&host.quorate(&format!("member list {seeds}"))).to_string();
-        wait_until("the shared port", async || members().contains(&shared)).await;
+        WAIT.until("the shared port", async || members().contains(&shared))
+            .await;
     }
 }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::scenario::{Candidate, Scenario, run_scenarios, wait_for};
+use super::scenario::{Candidate, Scenario, WAIT, run_scenarios};
 use crate::test_cluster::{quorate, run_quorate};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,7 +46,7 @@ fn reload_on_sighup(scenario: &Scenario<'_>) {
             .filter(|line| *line == event)
             .count()
     };
-    let wait_for_count = |event: &str, expected| wait_for(event, || (count(event) == expected).then_some(()));
+    let wait_for_count = |event: &str, expected| WAIT.block_until(event, || count(event) == expected);
     write(&[
         role_table("kept", "ttl = 8"),
         role_table("changed", ""),
@@ -61,8 +61,8 @@ fn reload_on_sighup(scenario: &Scenario<'_>) {
         let errors = a.log().matches("keeping the current settings").count();
         write(&[mistake]);
         a.signal(Signal::HUP);
-        wait_for("the error", || {
-            (a.log().matches("keeping the current settings").count() > errors).then_some(())
+        WAIT.block_until("the error", || {
+            a.log().matches("keeping the current settings").count() > errors
         });
     }
     let check =
@@ -77,11 +77,11 @@ fn reload_on_sighup(scenario: &Scenario<'_>) {
         scenario.wait_for_event(event);
     }
     wait_for_count("on changed", 2);
-    wait_for("the new priority", || {
+    WAIT.block_until("the new priority", || {
         scenario.priority("a").filter(|priority| *priority == 7)
     });
 
-    let supervisor = wait_for("the supervisor's pid", || {
+    let supervisor = WAIT.block_until("the supervisor's pid", || {
         Pid::from_raw(scenario.read("added.pid").trim().parse().ok()?)
     });
     kill_process(supervisor, Signal::KILL).unwrap();

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::scenario::{Scenario, run_scenarios, wait_for};
+use super::scenario::{Scenario, WAIT, run_scenarios};
 use crate::test_cluster::TestCluster;
 
 /// A script that ignores SIGTERM, and starts one child in its process group and one in a new session.
@@ -74,10 +74,8 @@ fn frozen_before_the_start(scenario: &Scenario<'_>) {
     // Ignore the error: if this thread was slow, the supervisor has already killed the frozen watchdog.
     let _ = kill_process(watchdog, Signal::CONT);
     let stat = format!("/proc/{}/stat", watchdog.as_raw_pid());
-    wait_for("the watchdog to exit", || {
-        fs::read_to_string(&stat)
-            .map_or(true, |stat| stat.contains(") Z"))
-            .then_some(())
+    WAIT.block_until("the watchdog to exit", || {
+        fs::read_to_string(&stat).map_or(true, |stat| stat.contains(") Z"))
     });
     b.signal(Signal::CONT);
     b.wait_for_log("released the role");
@@ -128,7 +126,8 @@ fn both_killed_under_a_daemon(scenario: &Scenario<'_>) {
     a.signal(Signal::STOP);
     kill_process(pid("watchdog.pid"), Signal::KILL).unwrap();
     a.signal(Signal::KILL);
-    let wait_for_end = |file| wait_for(file, || File::open(scenario.path(file)).unwrap().try_lock().ok());
+    let wait_for_end =
+        |file| WAIT.block_until(file, || File::open(scenario.path(file)).unwrap().try_lock().ok());
     wait_for_end("lock");
     // Without a cgroup, nothing kills a process that has left the process group, so the test must.
     if a.log().contains("the program gets no cgroup") {
@@ -156,7 +155,7 @@ async fn the_program_stops_while_the_cluster_is_frozen_and_restarts_afterwards()
     let first = scenario.wait_for_first_start("a");
     let replica = &cluster.local.processes()[0];
     replica.pause().unwrap();
-    wait_for("the program to end", || {
+    WAIT.block_until("the program to end", || {
         File::open(scenario.path("lock")).unwrap().try_lock().ok()
     });
     replica.resume().unwrap();

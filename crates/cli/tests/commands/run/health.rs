@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::Signal;
 
-use super::scenario::{Scenario, run_scenarios, wait_for};
+use super::scenario::{Scenario, WAIT, run_scenarios};
 use crate::test_cluster::KillOnDrop;
 
 const IS_UP: &str = "test ! -e down-$QUORATE_CANDIDATE";
@@ -78,8 +78,8 @@ fn host_check(scenario: &Scenario<'_>) {
     );
     fs::remove_file(scenario.path("down-a")).unwrap();
     scenario.wait_for_start("a", second.token);
-    wait_for("a to be active again", || {
-        (scenario.read("events").matches("a active").count() == 2).then_some(())
+    WAIT.block_until("a to be active again", || {
+        scenario.read("events").matches("a active").count() == 2
     });
     a.signal(Signal::TERM);
     a.exit_code();
@@ -135,9 +135,9 @@ fn failing_candidates_do_not_starve_a_healthy_one(scenario: &Scenario<'_>) {
             program,
         ];
         let candidate = scenario.run_candidate(name, &flags);
-        wait_for("a holder", || {
+        WAIT.block_until("a holder", || {
             let role = scenario.cluster.json(&["role", "show", scenario.role]);
-            role["holder"].is_object().then_some(())
+            role["holder"].is_object()
         });
         candidate
     });
@@ -180,7 +180,10 @@ fn stalled_log(scenario: &Scenario<'_>) {
     let _b = scenario.run_program("b", &[], "");
     scenario.touch("down-a");
     scenario.wait_for_first_start("b");
-    assert_eq!(wait_for("the exit", || a.0.try_wait().unwrap()).code(), Some(1));
+    assert_eq!(
+        WAIT.block_until("the exit", || a.0.try_wait().unwrap()).code(),
+        Some(1)
+    );
 }
 
 /// The check's command must not be visible in `/proc/PID/cmdline` of `quorate run` or of the check's shell.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::scenario::{Candidate, Scenario, run_scenarios, wait_for};
+use super::scenario::{Candidate, Scenario, WAIT, run_scenarios};
 use crate::test_cluster::{run, words};
 
 const ON_ACTIVE: &str = "echo active $QUORATE_CANDIDATE >>events";
@@ -173,12 +173,10 @@ fn start_period(scenario: &Scenario<'_>) {
         "never",
     ];
     let (mut a, first, b) = scenario.run_pair(&flags, "");
-    wait_for("failed checks", || {
-        (scenario.read("checks").len() > 5).then_some(())
-    });
+    WAIT.block_until("failed checks", || scenario.read("checks").len() > 5);
     assert_eq!((probe_status(&a), probe_status(&b)), (503, 503));
     scenario.touch("healthy");
-    wait_for("the probe to pass", || (probe_status(&a) == 200).then_some(()));
+    WAIT.block_until("the probe to pass", || probe_status(&a) == 200);
     assert_eq!((scenario.program_starts().len(), probe_status(&b)), (1, 503));
 
     // The first success ended the start period.
@@ -199,10 +197,10 @@ fn standby_runs_the_check_too(scenario: &Scenario<'_>) {
     let a = scenario.run_candidate("a", &[&flags[..], &["--priority", "200"][..]].concat());
     let b = scenario.run_candidate("b", &flags);
     scenario.touch("up-b");
-    wait_for("b to be active", || (probe_status(&b) == 200).then_some(()));
+    WAIT.block_until("b to be active", || probe_status(&b) == 200);
     assert!(!a.log().contains("acquired the role"));
     fs::rename(scenario.path("up-b"), scenario.path("up-a")).unwrap();
-    wait_for("a to be active", || (probe_status(&a) == 200).then_some(()));
+    WAIT.block_until("a to be active", || probe_status(&a) == 200);
     assert_eq!(probe_status(&b), 503);
 }
 

@@ -9,7 +9,7 @@ use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
 use rustix::process::Signal;
 
-use super::scenario::{Scenario, run_scenarios, wait_for};
+use super::scenario::{Scenario, WAIT, run_scenarios};
 use crate::auth::enable_auth;
 use crate::test_cluster::{TIMEOUT, TestCluster, run, run_quorate, words};
 
@@ -70,7 +70,7 @@ fn backoff(scenario: &Scenario<'_>) {
             name,
             &["--restart", restart, "--backoff-max", "300ms", "--", program],
         );
-        let delays = wait_for("four failures", || {
+        let delays = WAIT.block_until("four failures", || {
             let log = candidate.log();
             let delays = log
                 .lines()
@@ -233,9 +233,7 @@ async fn a_new_password_in_the_file_does_not_stop_the_program() {
     auth.user_change_password(change).await.unwrap();
     // Ten checks take longer than the TTL.
     let before = scenario.read("checks").len();
-    wait_for("more checks", || {
-        (scenario.read("checks").len() > before + 10).then_some(())
-    });
+    WAIT.block_until("more checks", || scenario.read("checks").len() > before + 10);
     assert_eq!(scenario.program_starts().len(), 1);
 }
 
@@ -249,9 +247,7 @@ async fn a_change_of_leader_does_not_move_the_role() {
     leader_process.kill().unwrap();
     // Ten checks take longer than the TTL, which is long so that a slow machine does not lose the role.
     let before = scenario.read("checks").len();
-    wait_for("more checks", || {
-        (scenario.read("checks").len() > before + 10).then_some(())
-    });
+    WAIT.block_until("more checks", || scenario.read("checks").len() > before + 10);
     assert_eq!(scenario.program_starts().len(), 1);
     a.signal(Signal::TERM);
     scenario.wait_for_start("b", first.token);

@@ -7,8 +7,9 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use quorate_wait::Wait;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -18,6 +19,7 @@ use crate::test_cluster::{TIMEOUT, TestCluster, quorate};
 /// any process of an earlier holder still exists, even a frozen one.
 const DETECT_OVERLAP: &str = "exec 9>>lock; flock -n 9 || echo overlap >>events";
 const RECORD_START: &str = r#"echo "start $QUORATE_CANDIDATE $QUORATE_FENCING_TOKEN $$ $PPID" >>events"#;
+pub(super) const WAIT: Wait = Wait::new(TIMEOUT, Duration::from_millis(10));
 
 /// A scenario's name, which is also the name of its role, and its test function.
 pub(super) type NamedScenario = (&'static str, fn(&Scenario<'_>));
@@ -34,17 +36,6 @@ pub(super) async fn run_scenarios(scenarios: &[NamedScenario]) {
                 .unwrap();
         }
     });
-}
-
-pub(super) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(value) = poll() {
-            return value;
-        }
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// One role on a shared cluster, with the working directory of its candidates.
@@ -91,9 +82,9 @@ impl<'a> Scenario<'a> {
     }
 
     pub(super) fn wait_for_standbys(&self, count: usize) {
-        wait_for("the standbys", || {
+        WAIT.block_until("the standbys", || {
             let role = self.cluster.succeeds(&["role", "show", self.role]);
-            (role.matches(" standby ").count() == count).then_some(())
+            role.matches(" standby ").count() == count
         });
     }
 
@@ -156,7 +147,7 @@ impl<'a> Scenario<'a> {
 
     /// Waits until `candidate` starts its program with a fencing token above `old_token`.
     pub(super) fn wait_for_start(&self, candidate: &str, old_token: u64) -> ProgramStart {
-        wait_for(&format!("the start of {candidate}"), || {
+        WAIT.block_until(&format!("the start of {candidate}"), || {
             let mut starts = self.program_starts().into_iter();
             starts.find(|start| start.candidate == candidate && start.token > old_token)
         })
@@ -164,7 +155,7 @@ impl<'a> Scenario<'a> {
 
     /// Waits for an event that begins with `prefix`, and returns its line number.
     pub(super) fn wait_for_event(&self, prefix: &str) -> usize {
-        wait_for(prefix, || {
+        WAIT.block_until(prefix, || {
             self.read("events")
                 .lines()
                 .position(|line| line.starts_with(prefix))
@@ -202,11 +193,12 @@ impl Candidate {
     }
 
     pub(super) fn wait_for_log(&self, text: &str) {
-        wait_for(text, || self.log().contains(text).then_some(()));
+        WAIT.block_until(text, || self.log().contains(text));
     }
 
     pub(super) fn exit_code(&mut self) -> Option<i32> {
-        wait_for("the supervisor to exit", || self.child.try_wait().unwrap()).code()
+        WAIT.block_until("the supervisor to exit", || self.child.try_wait().unwrap())
+            .code()
     }
 }
 

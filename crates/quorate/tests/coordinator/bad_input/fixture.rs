@@ -4,7 +4,7 @@ use quorate_api::v1;
 use quorate_coordinator::CollectionId;
 
 use super::string;
-use crate::cluster::{Cluster, collection, database, wait_for};
+use crate::cluster::{Cluster, WAIT, collection, database};
 use crate::sessions::{SessionStream, new_session};
 
 /// The default database has two collections. `books` has the alias `novels`, an index on `vector` and a
@@ -97,7 +97,7 @@ impl Fixture {
         ];
         let data_node = streams[0].expect_opened().await;
         let query_node = streams[1].expect_opened().await;
-        wait_for("the data node is given the channel", || async {
+        WAIT.until("the data node is given the channel", || async {
             let image = cluster.replica(0).read_stale().ok()?.image;
             image.channel(CollectionId(books), 0).ok()?.worker
         })
