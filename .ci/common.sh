@@ -205,7 +205,7 @@ need_etcd() {
 tools() {
     mkdir -p "$target"
     rust_toolchain
-    need cc=gcc python3=python3 setpriv=util-linux
+    need cc=gcc ps=procps python3=python3 setpriv=util-linux
     [[ -f /usr/include/stdlib.h ]] || install_packages libc6-dev
     need_protoc
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv

@@ -14,9 +14,6 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_local::ClusterConfig;
 use quorate_wait::Wait;
-use socket2::{SockFilter, SockRef};
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
@@ -209,9 +206,14 @@ async fn lease_of_a_frozen_holder_is_revoked_only_after_the_silence_timeout() {
     holder.wait().unwrap();
 }
 
+#[cfg(target_os = "linux")] // For the socket filter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn lease_of_a_dead_host_is_revoked_after_the_silence_timeout() {
+    use socket2::{SockFilter, SockRef};
+    use tokio::io::copy_bidirectional;
+    use tokio::net::{TcpListener, TcpStream};
+
     let cluster = cluster().await;
     let address = cluster.processes()[0].client_address();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

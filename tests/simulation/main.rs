@@ -301,8 +301,10 @@ fn run_seed(seed: u64) -> (bool, Stats) {
     let stdout = String::from_utf8_lossy(&first.stdout);
     let mut stats = Stats::read(&stdout);
     let (modulus, remainders) = REPEATED_SEEDS;
-    // Without this flag, which `RUSTFLAGS` replaces, tokio takes no seed and two runs differ.
-    let is_repeated = cfg!(tokio_unstable) && remainders.contains(&(seed % modulus));
+    // Without this flag, which `RUSTFLAGS` replaces, tokio takes no seed and two runs differ. So they do
+    // outside Linux, where the clocks stay real.
+    let is_repeated =
+        cfg!(all(tokio_unstable, target_os = "linux")) && remainders.contains(&(seed % modulus));
     if !first.status.success() || !is_repeated {
         return (first.status.success(), stats);
     }

@@ -56,6 +56,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn this_process_has_memory_and_context_switches() {
         let pid = std::process::id();
         std::thread::sleep(std::time::Duration::from_millis(10));

@@ -57,6 +57,7 @@ fn configuration_page_is_up_to_date() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "most `process_*` metrics need Linux")]
 async fn metrics_page_is_up_to_date() {
     check("metrics.md", &metrics::page().await);
 }

@@ -320,7 +320,10 @@ fn trace_in_child(seed: u64) -> String {
 }
 
 #[test]
-#[cfg_attr(not(tokio_unstable), ignore = "RUSTFLAGS lacks --cfg tokio_unstable")]
+#[cfg_attr(
+    not(all(tokio_unstable, target_os = "linux")),
+    ignore = "needs --cfg tokio_unstable in RUSTFLAGS, and Linux to freeze the clocks"
+)]
 fn a_run_is_a_function_of_its_seed() {
     if let Ok(seed) = std::env::var(SEED_VARIABLE) {
         clock::set(Duration::from_secs(1));

@@ -292,6 +292,7 @@ fn work_is_placed_before_during_and_after_an_upgrade() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 #[ignore = "a measurement"]
 fn cost_of_a_start_a_failover_and_a_return() {
     let cpu_ms = || {

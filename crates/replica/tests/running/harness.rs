@@ -112,6 +112,13 @@ impl LoopbackHost {
     fn new() -> Self {
         static CLUSTERS: AtomicU32 = AtomicU32::new(0);
         let cluster = CLUSTERS.fetch_add(1, Ordering::Relaxed);
+        if !cfg!(target_os = "linux") {
+            // Only 127.0.0.1 exists, so each cluster gets its own ports, below the ephemeral range.
+            return Self {
+                host: "127.0.0.1".to_owned(),
+                next_port: 10_000 + 100 * (cluster % 250) as u16,
+            };
+        }
         let process = std::process::id();
         let host = format!(
             "127.{}.{}.{}",

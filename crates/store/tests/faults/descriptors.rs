@@ -4,7 +4,6 @@ use std::fs::File;
 use std::pin::pin;
 use std::time::Duration;
 
-use quorate_host::{Network, Tcp};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 
@@ -24,6 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_store_that_waits_for_a_descriptor_can_close", || {
         run(without_hanging(closes()))
     }),
+    #[cfg(target_os = "linux")]
     ("peers_connect_while_connections_take_every_descriptor", || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.unwrap().block_on(without_hanging(peers_connect()));
@@ -124,8 +124,12 @@ async fn closes() {
     assert_eq!(read_all(&storage.open().await).await[..1], whole_chunk(0));
 }
 
-/// This tests the other reserve here, because only this program runs one test at a time.
+/// This tests the other reserve here, because only this program runs one test at a time. It needs
+/// Linux, which keeps a connection in the backlog when `accept` finds no descriptor.
+#[cfg(target_os = "linux")]
 async fn peers_connect() {
+    use quorate_host::{Network, Tcp};
+
     let _limit = LoweredLimit::to(256);
     let network = Tcp.first_to_end().unwrap();
     let mut listener = network.listen("127.0.0.1:0").await.unwrap();

@@ -114,13 +114,18 @@ impl LoopDevice {
     /// From now on every write and flush fails, and what the device has not received is lost: the journal is
     /// aborted without being written.
     pub fn cut_power(&self) {
-        const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
+        const EXT4_IOC_SHUTDOWN: u32 = 0x8004_587d;
         let no_log_flush: u32 = 2;
         let directory = File::open(self.path()).unwrap();
         #[expect(unsafe_code, reason = "only an ioctl can shut down ext4")]
         // SAFETY: the descriptor is open for the call, and the argument is the u32 that this request reads.
-        let result =
-            unsafe { libc::ioctl(directory.as_raw_fd(), EXT4_IOC_SHUTDOWN, &raw const no_log_flush) };
+        let result = unsafe {
+            libc::ioctl(
+                directory.as_raw_fd(),
+                EXT4_IOC_SHUTDOWN as _,
+                &raw const no_log_flush,
+            )
+        };
         assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
     }
 

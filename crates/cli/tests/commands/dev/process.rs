@@ -168,9 +168,10 @@ impl Drop for DevProcess {
 /// Returns the `pids` that still belong to `quorate` processes. Another program may have reused an id.
 pub fn running_pids(pids: &[u32]) -> Vec<u32> {
     let is_ours = |pid: &&u32| {
-        let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let command = String::from_utf8_lossy(&command).replace('\0', " ");
-        command.starts_with(env!("CARGO_BIN_EXE_quorate"))
+        let arguments = ["-ww", "-o", "command=", "-p", &pid.to_string()];
+        let ps = Command::new("ps").args(arguments).output().expect("ps runs");
+        assert!(ps.stderr.is_empty(), "{ps:?}");
+        ps.stdout.starts_with(env!("CARGO_BIN_EXE_quorate").as_bytes())
     };
     pids.iter().filter(is_ours).copied().collect()
 }

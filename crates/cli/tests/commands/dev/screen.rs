@@ -8,7 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use rustix::fs::{Mode, OFlags};
+use rustix::pty::{grantpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use super::process::dir_entries;
@@ -28,7 +29,9 @@ struct DevTerminal {
 impl DevTerminal {
     fn start(flags: &[&str]) -> Self {
         let temp_dir = tempfile::tempdir().unwrap();
-        let master: OwnedFd = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+        // On macOS, `openpt` has no `CLOEXEC`.
+        let access = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let master: OwnedFd = rustix::fs::open("/dev/ptmx", access, Mode::empty()).unwrap();
         grantpt(&master).unwrap();
         unlockpt(&master).unwrap();
         let name = ptsname(&master, Vec::new()).unwrap();
