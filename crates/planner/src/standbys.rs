@@ -62,7 +62,7 @@ struct Host {
 /// What speaks against a host for one item's standby, the worst first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Risk {
-    /// The host's position among those on which the item's copies have failed.
+    /// The [`failure_rank`], if the item's copies have failed.
     failure: Option<usize>,
     cannot_load: bool,
     shares_owner_zone: bool,
@@ -85,6 +85,14 @@ struct Pass<'a> {
 
 fn after(time: LogTime, ms: u64) -> LogTime {
     LogTime(time.0.saturating_add(ms))
+}
+
+/// The host's position among the `failed` workers. One that keeps failing comes last: it may have a new id after each
+/// crash, and would otherwise always beat a healthy worker that once failed.
+fn failure_rank(host: &Host, item: &WorkState, failed: &[WorkerId]) -> Option<usize> {
+    let keeps_failing = (host.cannot_load || host.is_unsteady) && item.copy_on(host.id).is_none();
+    let position = failed.iter().position(|id| *id == host.id);
+    position.or(keeps_failing.then_some(failed.len()))
 }
 
 /// Must run before `hangs` takes the reports.
@@ -369,8 +377,7 @@ impl Pass<'_> {
                     break;
                 }
                 let risk = Risk {
-                    failure: failures
-                        .and_then(|failures| failures.workers.iter().position(|id| *id == host.id)),
+                    failure: failures.and_then(|failures| failure_rank(host, item, &failures.workers)),
                     cannot_load: host.cannot_load,
                     shares_owner_zone: host.zone == owner_zone,
                     shares_standby_zone: chosen.iter().any(|other| other.zone == host.zone),

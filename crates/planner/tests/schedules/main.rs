@@ -129,6 +129,14 @@ fn random_schedules_with_copies_are_no_worse_either() {
     compare(true, 1);
 }
 
+/// In this seed, a worker fails its copies and is repaired, while two others keep replacing each other's session.
+#[test]
+fn a_repaired_worker_gets_copies_beside_one_that_keeps_crashing() {
+    let outcome = run(556_457, usize::MAX, true);
+    assert_eq!(outcome.schedule.kind, Kind::Mixed);
+    assert!(outcome.is_balanced);
+}
+
 /// The first seeds of each kind, and the first of each kind of sick worker among five.
 fn short_run_seeds(per_kind: usize) -> BTreeSet<u64> {
     let mut seeds: BTreeSet<u64> = (0..).take(per_kind * KINDS.len()).collect();
