@@ -1,7 +1,11 @@
-"""Prints the licences of the third-party crates in the binary, which most of them require a binary distribution to include."""
+"""Prints the licences of the third-party crates in the binary, which most of them require a binary distribution to include.
+
+Usage: licenses.py TARGET_TRIPLE
+"""
 
 import json
 import subprocess
+import sys
 from pathlib import Path
 
 PREFIXES = ("LICENSE", "LICENCE", "COPYING", "NOTICE")
@@ -12,7 +16,7 @@ def cargo(*arguments: str) -> str:
 
 
 def main() -> None:
-    tree = cargo("tree", "-p", "quorate-cli", "--edges", "normal,no-proc-macro", "--prefix", "none")
+    tree = cargo("tree", "-p", "quorate-cli", "--target", sys.argv[1], "--edges", "normal,no-proc-macro", "--prefix", "none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     crates_by_text: dict[str, list[str]] = {}
     print("Quorate contains these Rust crates, unchanged. Their sources are in Rust's public crate registry.\n")
