@@ -1,3 +1,4 @@
+# This workflow has not run on GitHub yet.
 name: CI
 
 on:
@@ -28,3 +29,18 @@ jobs:
       - name: Let git read a checkout that another user owns
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
+
+  # The README's test command, with only what the README asks for. The gate runs it on x86-64.
+  tests:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04-arm, macos-15]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo test --workspace
