@@ -18,6 +18,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"quorate/tests/launcher"
 )
 
 const (
@@ -111,13 +113,20 @@ func (w *worker) write() {
 
 // await needs the lock, and releases it while it waits.
 func (w *worker) await(what string, condition func() bool) {
-	for began := time.Now(); !condition(); {
-		if time.Since(began) > 2*time.Minute {
-			log.Fatal("waited in vain for ", what)
-		}
-		w.Unlock()
-		time.Sleep(10 * time.Millisecond)
+	if condition() {
+		return
+	}
+	w.Unlock()
+	defer w.Lock()
+	if err := launcher.Await(2*time.Minute, func() error {
 		w.Lock()
+		defer w.Unlock()
+		if !condition() {
+			return fmt.Errorf("timed out waiting for %s", what)
+		}
+		return nil
+	}); err != nil {
+		log.Fatal(err)
 	}
 }
 

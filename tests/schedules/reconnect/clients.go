@@ -10,6 +10,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"quorate/tests/launcher"
 )
 
 const (
@@ -103,8 +105,10 @@ func inParallel(count int, task func(int) error) error {
 
 // waitForAll fails if a client has failed, or is not done within a lease's TTL.
 func waitForAll(clients []client, what string, isDone func(*client) bool) error {
-	for deadline := time.Now().Add(leaseTTL); ; time.Sleep(50 * time.Millisecond) {
-		waiting, failures := 0, map[string]int{}
+	var failures map[string]int
+	err := launcher.Await(leaseTTL, func() error {
+		waiting := 0
+		failures = map[string]int{}
 		for i := range clients {
 			if failure := clients[i].failure.Load(); failure != nil {
 				failures[*failure]++
@@ -112,11 +116,13 @@ func waitForAll(clients []client, what string, isDone func(*client) bool) error 
 				waiting++
 			}
 		}
-		if waiting == 0 && len(failures) == 0 {
-			return nil
+		if waiting > 0 {
+			return fmt.Errorf("%d clients still wait for %s", waiting, what)
 		}
-		if waiting == 0 || time.Now().After(deadline) {
-			return fmt.Errorf("%d clients still wait for %s; failed clients: %v", waiting, what, failures)
-		}
+		return nil
+	})
+	if len(failures) > 0 {
+		return errors.Join(err, fmt.Errorf("failed clients, while waiting for %s: %v", what, failures))
 	}
+	return err
 }
