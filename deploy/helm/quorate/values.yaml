@@ -57,7 +57,8 @@ placement:
   separateNodes: true
   # Spread the replicas evenly over zones. Nodes without the label topology.kubernetes.io/zone then get none.
   spreadOverZones: true
-  # These three apply to the chart's Jobs too.
+  # These three apply to the chart's Jobs too. If the nodes have two architectures and the image only one, select it:
+  # {kubernetes.io/arch: amd64}, or arm64.
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
