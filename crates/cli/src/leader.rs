@@ -86,6 +86,13 @@ async fn transfer(client: &Client, to: Option<&str>) -> Result<Leader, Failure> 
     client.ready().await?;
     let to = to.map(|to| find_node(to, &client.members())).transpose()?;
     let leader = client.cluster().transfer_leadership(to).await?;
+    if to.is_some_and(|to| to != leader.node) {
+        let successor = LeaderView::of(&leader, &client.members()).name;
+        return Err(Failure::Failed(format!(
+            "the replica of --to did not take over in time, so {} leads now; run `quorate status` to check that replica",
+            escape_control_chars(&successor)
+        )));
+    }
     let priorities = leader_priorities::known_to(client, leader.node).await;
     if let Some(preferred) = preferred_voter(leader.node, &priorities, &client.members()) {
         print_note(&format!(

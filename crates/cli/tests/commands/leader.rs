@@ -44,6 +44,22 @@ async fn leadership_is_shown_and_transferred() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_fails_if_another_replica_than_its_target_takes_over() {
+    let cluster = TestCluster::start(3).await;
+    let leader = cluster.json(&["leader", "show"]);
+    let mut processes = cluster.local.processes().iter();
+    let target = processes
+        .find(|process| leader["name"] != process.name())
+        .unwrap();
+    target.kill().unwrap();
+    target.exited().await;
+
+    let output = cluster.run(&["leader", "transfer", "--to", target.name()]);
+    assert!(output.code.is_some_and(|code| code != 0), "{}", output.out);
+    assert!(output.err.contains("take over"), "{}", output.err);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn priorities_move_the_leadership_and_are_shown() {
     let cluster = TestCluster::with_flags(3, &["--leader-priority", "a=2,c=-1"]).await;
     let status = cluster.succeeds(&["status"]);
