@@ -329,5 +329,9 @@ fn run_in_child(seed: u64, bug: Option<Bug>) -> Output {
     if let Some(bug) = bug {
         command.env(BUG_ENV, bug.name());
     }
+    if bug == Some(Bug::AckBeforeFsync) {
+        // A replica that has lost an acknowledged entry logs that, and then waits without stopping.
+        command.env(LOG_VAR, format!("{}=warn", sabotage::COPY_GATE_LOG));
+    }
     command.output().expect("this program starts again")
 }

@@ -14,6 +14,8 @@ use super::{SEED_VAR, damage, in_parallel, partial, run_in_child};
 /// A bug counts as missed after this many seeds.
 const SEEDS_MAX: u64 = 40;
 const MESSAGE_CHARS_MAX: usize = 120;
+/// The target of the log lines in which a replica says why it takes no part in the cluster.
+pub(crate) const COPY_GATE_LOG: &str = "quorate_replica::replica::bootstrap::copy_gate";
 
 struct Search {
     bug: Bug,
@@ -139,7 +141,10 @@ fn look_for(bug: Bug) -> Search {
         if run.status.success() {
             continue;
         }
-        let message = String::from_utf8_lossy(&run.stderr);
+        let mut message = String::from_utf8_lossy(&run.stderr).into_owned();
+        let trace = String::from_utf8_lossy(&run.stdout);
+        let lines = trace.split_inclusive('\n');
+        message.extend(lines.filter(|line| line.contains(COPY_GATE_LOG)));
         if symptoms(bug).iter().any(|symptom| message.contains(symptom)) {
             found.message = Some(first_symptom(&message, symptoms(bug)))
         } else {
