@@ -41,6 +41,7 @@ mod search;
 mod support;
 mod threads;
 mod timestamps;
+mod traffic;
 mod upgrade;
 mod worker_logs;
 mod worker_process;

@@ -1,5 +1,6 @@
 //! Shared test helpers that start a cluster of real processes and check a recorded workload.
 
+use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -325,4 +326,22 @@ pub(crate) fn assert_exit_code(process: &Process, code: i32) {
 
 pub(crate) fn read_log(process: &Process) -> String {
     std::fs::read_to_string(process.log_path()).unwrap()
+}
+
+pub(crate) fn path_from_env(variable: &str) -> PathBuf {
+    let path = std::env::var_os(variable).unwrap_or_else(|| panic!("set {variable}"));
+    std::fs::canonicalize(path).unwrap()
+}
+
+pub(crate) async fn status(client: &Client, process: &Process) -> v1::StatusResponse {
+    client.cluster().status(process.node()).await.unwrap()
+}
+
+pub(crate) async fn wait_for_level(client: &Client, cluster: &TestCluster, level: u32) {
+    for process in cluster.processes() {
+        WAIT.until("the feature level", async || {
+            status(client, process).await.feature_level == level
+        })
+        .await;
+    }
 }

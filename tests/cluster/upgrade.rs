@@ -1,25 +1,20 @@
 //! A rolling upgrade from a release, under load. The `upgrade` stage of tests/full builds each release and
 //! runs these tests on it.
 
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
-use std::{env, fs};
 
-use quorate_client::{Client, v1};
-use quorate_local::{ClusterConfig, Process, ProcessState};
+use quorate_client::Client;
+use quorate_local::{ClusterConfig, ProcessState};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
-use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
-use quorate_testkit::load::Load;
-use quorate_testkit::record::keys::CallOutcome;
-use tokio::process::Command;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::pool_traffic::PoolTraffic;
 use crate::support::{
-    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, assert_exit_code, kill, terminate, test_dir,
+    QUORATE_BIN, TestCluster, assert_exit_code, kill, path_from_env, status, terminate, test_dir,
+    wait_for_level,
 };
+use crate::traffic::{Traffic, transfer};
 
 /// Each release, with its feature level (which gates new features, like etcd's cluster version).
 const RELEASES: [(&str, u32); 7] = [
@@ -130,39 +125,11 @@ async fn rolling_upgrade(leader_version: LeaderVersion) {
     traffic.check(&cluster, had_kills).await;
 }
 
-async fn transfer(client: &Client, traffic: &Traffic, to: &Process) {
-    let elected = client
-        .cluster()
-        .transfer_leadership(Some(to.node()))
-        .await
-        .unwrap();
-    assert_eq!(elected.node, to.node());
-    traffic.progress().await;
-}
-
-fn path_from_env(variable: &str) -> PathBuf {
-    let path = env::var_os(variable).unwrap_or_else(|| panic!("set {variable}"));
-    fs::canonicalize(path).unwrap()
-}
-
 /// Replaces the binary that replicas start from, as a package manager does. Running ones are not affected.
 fn install(binary: &Path, program: &Path) {
     let staged = program.with_extension("new");
     std::os::unix::fs::symlink(binary, &staged).unwrap();
     fs::rename(staged, program).unwrap();
-}
-
-async fn status(client: &Client, process: &Process) -> v1::StatusResponse {
-    client.cluster().status(process.node()).await.unwrap()
-}
-
-async fn wait_for_level(client: &Client, cluster: &TestCluster, level: u32) {
-    for process in cluster.processes() {
-        WAIT.until("the feature level", async || {
-            status(client, process).await.feature_level == level
-        })
-        .await;
-    }
 }
 
 async fn assert_level_stays(client: &Client, cluster: &TestCluster, released_level: u32) {
@@ -173,102 +140,4 @@ async fn assert_level_stays(client: &Client, cluster: &TestCluster, released_lev
             assert_eq!(level, released_level, "replica {}", process.name());
         }
     }
-}
-
-struct Traffic {
-    coordinator: Load,
-    pool: Option<PoolTraffic>,
-    /// This workload checks consistency. Each of its clients has one plain gRPC connection without retries,
-    /// so a restart fails the call that finds the connection closed.
-    etcd: EtcdLoad,
-    /// etcd's own client, which knows every endpoint, must see no failure unless a replica is killed.
-    etcdctl: JoinHandle<Vec<String>>,
-    stop: watch::Sender<bool>,
-}
-
-impl Traffic {
-    async fn start(cluster: &TestCluster, level: u32) -> Self {
-        let options = EtcdLoadOptions {
-            prefix: "upgrade".to_owned(),
-            clients: 3,
-            watchers: 3,
-            leases: 3,
-            pause: Duration::from_millis(10),
-            seed: 1,
-        };
-        let (stop, stopped) = watch::channel(false);
-        Self {
-            coordinator: cluster.start_workload("upgrade").await,
-            pool: PoolTraffic::start(cluster, level).await,
-            etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT)
-                .await
-                .unwrap(),
-            etcdctl: tokio::spawn(put_with_etcdctl(cluster.seeds().join(","), stopped)),
-            stop,
-        }
-    }
-
-    async fn progress(&self) {
-        self.coordinator.progress(100, LONG_TIMEOUT).await.unwrap();
-        self.etcd.progress(50, LONG_TIMEOUT).await.unwrap();
-        if let Some(pool) = &self.pool {
-            pool.progress().await;
-        }
-    }
-
-    /// A kill may fail the etcd calls in flight, which have no request ids. All other checks still apply.
-    async fn check(self, cluster: &TestCluster, had_kills: bool) {
-        if let Some(pool) = self.pool {
-            pool.check().await;
-        }
-        self.stop.send_replace(true);
-        let outputs = self.etcdctl.await.unwrap();
-        let etcd = self.etcd.finish(LONG_TIMEOUT).await.unwrap();
-        cluster.check_workload_without_failures(self.coordinator).await;
-
-        println!(
-            "{} puts by etcdctl, {} other etcd calls",
-            outputs.len(),
-            etcd.record.calls.len()
-        );
-        // `told` is the outcome that the client saw.
-        for call in &etcd.record.calls {
-            if let CallOutcome::NotExecuted(error) | CallOutcome::Unknown(error) = &call.told {
-                println!("on a connection without retries: {error}");
-                assert!(
-                    had_kills || !error.contains("etcdserver:"),
-                    "a replica failed a call"
-                );
-            }
-        }
-        let failed: Vec<_> = outputs.iter().filter(|output| *output != "OK\n").collect();
-        assert!(had_kills || failed.is_empty(), "{failed:#?}");
-        assert!(outputs.len() - failed.len() >= 10, "etcdctl hardly ran");
-        let violations: Vec<_> = etcd.violations().iter().map(ToString::to_string).collect();
-        assert!(violations.is_empty(), "{violations:#?}");
-        assert!(
-            etcd.leases.held > 0 && etcd.leases.lost.is_empty(),
-            "{:?}",
-            etcd.leases
-        );
-    }
-}
-
-/// Returns the standard output of each successful put, and the error of each failed one.
-async fn put_with_etcdctl(endpoints: String, stopped: watch::Receiver<bool>) -> Vec<String> {
-    let mut etcdctl = Command::new(path_from_env("QUORATE_ETCD_BIN").join("etcdctl"));
-    etcdctl.env_clear().kill_on_drop(true);
-    etcdctl.args(["--endpoints", &endpoints, "--command-timeout", "90s"]);
-    etcdctl.args(["put", "etcdctl", "value"]);
-    let mut outputs = Vec::new();
-    while !*stopped.borrow() {
-        let output = etcdctl.output().await.unwrap();
-        let text = if output.status.success() {
-            output.stdout
-        } else {
-            output.stderr
-        };
-        outputs.push(String::from_utf8_lossy(&text).into_owned());
-    }
-    outputs
 }
