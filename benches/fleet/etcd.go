@@ -40,7 +40,7 @@ func (etcdStore) runMember(endpoints []string, _ int, m *member) error {
 	return errors.New("the watch has ended")
 }
 
-func (etcdStore) fill([]string) (int64, error) { return 0, nil }
+func (etcdStore) addItems([]string, int) (int64, error) { return 0, nil }
 
 type etcdWriter struct{ *etcd.Client }
 

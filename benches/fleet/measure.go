@@ -24,8 +24,8 @@ type store interface {
 	server() []string
 	// runMember returns only after a failure.
 	runMember(endpoints []string, number int, m *member) error
-	// fill returns how many items the fleet must then run.
-	fill(endpoints []string) (int64, error)
+	// addItems adds one item for each member, and returns how many the fleet must then run.
+	addItems(endpoints []string, batch int) (int64, error)
 	newWriter(endpoints []string) (writer, error)
 }
 
@@ -116,12 +116,15 @@ func (b bench) fillAndRest() ([]usage, error) {
 	if _, err := b.await(func(sum totals) bool { return sum.FirstBackAt > 0 }); err != nil {
 		return nil, err
 	}
-	items, err := b.fill(launcher.Endpoints(b.replicas))
-	if err != nil {
-		return nil, err
-	}
-	if _, err := b.await(func(sum totals) bool { return sum.Items == items }); err != nil {
-		return nil, err
+	// Thousands of workers in one process lack the CPU to start all items at once and still renew their sessions.
+	for batch := range itemsPerWorker {
+		items, err := b.addItems(launcher.Endpoints(b.replicas), batch)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := b.await(func(sum totals) bool { return sum.Items == items }); err != nil {
+			return nil, err
+		}
 	}
 	time.Sleep(2 * settleTime)
 	leader, followers, err := b.roles()

@@ -63,19 +63,19 @@ func (s sessionStream) RecvMsg(response any) error {
 	return err
 }
 
-func (quorateStore) fill(endpoints []string) (int64, error) {
+func (quorateStore) addItems(endpoints []string, batch int) (int64, error) {
 	conn, err := quorate.NewConn(quorate.Config{Seeds: endpoints})
 	if err != nil {
 		return 0, err
 	}
 	defer conn.Close()
-	items := make([]quorate.ItemSpec, *size*itemsPerWorker)
+	items := make([]quorate.ItemSpec, *size)
 	for i := range items {
-		items[i] = quorate.ItemSpec{Key: fmt.Sprint("item-", i), Payload: make([]byte, 100)}
+		items[i] = quorate.ItemSpec{Key: fmt.Sprint("item-", batch*len(items)+i), Payload: make([]byte, 100)}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return int64(len(items)), conn.Pool("fleet").PutAll(ctx, items)
+	return int64((batch + 1) * len(items)), conn.Pool("fleet").PutAll(ctx, items)
 }
 
 type quorateWriter struct{ *quorate.Conn }
