@@ -16,12 +16,15 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
-import time
 from collections.abc import Callable
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
+
 import pages
+from launcher import wait_for
 
 DEV = "cargo dev"
 TEST = "cargo test --workspace"
@@ -83,11 +86,12 @@ class Process:
 
     def wait_until(self, condition: Callable[[], bool], what: str) -> None:
         """Polls the condition while the process runs."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while not condition():
-            if self.child.poll() is not None or time.monotonic() > deadline:
-                raise self.failure(f"did not {what}")
-            time.sleep(0.1)
+        try:
+            wait_for(what, lambda: self.child.poll() is not None or condition(), timeout=TIMEOUT_S)
+        except AssertionError:
+            raise self.failure(f"did not {what}") from None
+        if self.child.returncode is not None:
+            raise self.failure(f"exited, and did not {what}")
 
     def finish(self, typed: str = "") -> None:
         """Sends the rest of the input and expects exit code 0."""
