@@ -3,6 +3,7 @@
 //! `tests/faults`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod architectures;
 mod backups;
 mod balancer;
 mod bulk;
