@@ -44,7 +44,7 @@ async fn leadership_is_shown_and_transferred() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transfer_fails_if_another_replica_than_its_target_takes_over() {
+async fn a_transfer_to_a_dead_replica_fails_whichever_replica_leads_afterwards() {
     let cluster = TestCluster::start(3).await;
     let leader = cluster.json(&["leader", "show"]);
     let mut processes = cluster.local.processes().iter();
@@ -54,9 +54,15 @@ async fn a_transfer_fails_if_another_replica_than_its_target_takes_over() {
     target.kill().unwrap();
     target.exited().await;
 
-    let output = cluster.run(&["leader", "transfer", "--to", target.name()]);
-    assert!(output.code.is_some_and(|code| code != 0), "{}", output.out);
-    assert!(output.err.contains("take over"), "{}", output.err);
+    let arguments = ["leader", "transfer", "--to", target.name()];
+    let output = cluster.run(&arguments);
+    // The third replica has one election timeout to take over. On a slow machine, the leader is elected again first.
+    if output.err.contains("no replica took over in time") {
+        output.assert_failed(3, &arguments);
+    } else {
+        output.assert_failed(1, &arguments);
+        assert!(output.err.contains("--to did not take over"), "{}", output.err);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
