@@ -74,6 +74,8 @@ impl Prober {
             self.replicas.on_connected(connection.clone());
             let replace = || async {
                 sleep(REPLACE_AFTER + connection.http2.activity.round_trip_max() * 2).await;
+                // A new connection to the replica in use reconnects every client, as a switch does.
+                sleep(self.replicas.patience()).await;
                 self.connect().await
             };
             let replacement = tokio::select! {

@@ -171,6 +171,10 @@ impl ReplicaMonitor {
         self.state().selector.probe_interval()
     }
 
+    pub(crate) fn patience(&self) -> Duration {
+        self.state().selector.patience()
+    }
+
     pub(crate) fn generation(&self) -> u64 {
         *self.generation.borrow()
     }

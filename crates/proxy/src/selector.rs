@@ -6,6 +6,9 @@
 //!
 //! It also leaves a replica that passes its probes when clients meet a *fault* there: a stalled connection, a
 //! failed dial, or a late call or renewal.
+//!
+//! A switch reconnects every client and repeats their calls. If all replicas are slow, that makes the next one look
+//! silent too. So each switch in a row makes the proxy more patient, until a replica responds steadily.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,6 +32,10 @@ const FAULT_COOLDOWN: Duration = Duration::from_secs(2);
 /// A switch reconnects every client, which slows the new replica down. For this long per client, that causes no
 /// further switch, or the switches would never end.
 const SETTLE_TIME_PER_CLIENT: Duration = Duration::from_millis(10);
+/// A replica is steady once it has passed this many probes without a silence. A healthy one needs half a second.
+const STEADY_PROBES: u32 = 25;
+/// A silent replica gets this many further seconds after 0, 1, 2, ... futile switches.
+const PATIENCE_SECONDS: [u64; 5] = [0, 1, 2, 4, 8];
 
 /// A replica and the probe connection to it. Reconnecting creates a new `Endpoint`.
 #[derive(Debug)]
@@ -84,8 +91,8 @@ pub(crate) struct ReplicaSelector {
     failing_since: Option<Instant>,
     /// Since when another replica has been better than the chosen one.
     worse_since: Option<Instant>,
-    /// The node id of the replica that the proxy last switched away from, and the time of the switch.
-    last_switch: Option<(u64, Instant)>,
+    /// When the proxy last switched away from each node id.
+    left_at: BTreeMap<u64, Instant>,
     /// The address of the replica that was abandoned as unresponsive, and the time of its last response.
     suspect: Option<(String, Instant)>,
     /// The switch that a fault calls for, and its reason.
@@ -96,6 +103,10 @@ pub(crate) struct ReplicaSelector {
     settle_time: Duration,
     /// The time of the last switch, or the last time at which clients waited for their turn to connect.
     settling_since: Option<Instant>,
+    /// The switches since the replica in use was last steady, except those that a certain failure forced.
+    switches_in_a_row: u32,
+    /// The probes that the replica in use has passed since the last switch or failure.
+    probes_in_a_row: u32,
 }
 
 impl ReplicaSelector {
@@ -106,7 +117,7 @@ impl ReplicaSelector {
             chosen: None,
             failing_since: None,
             worse_since: None,
-            last_switch: None,
+            left_at: BTreeMap::new(),
             suspect: None,
             after_fault: None,
             last_failure: now,
@@ -114,6 +125,8 @@ impl ReplicaSelector {
             last_served: None,
             settle_time: Duration::ZERO,
             settling_since: None,
+            switches_in_a_row: 0,
+            probes_in_a_row: 0,
         }
     }
 
@@ -134,6 +147,29 @@ impl ReplicaSelector {
 
     fn is_settling(&self, now: Instant) -> bool {
         self.settling_since.is_some_and(|at| now < at + self.settle_time)
+    }
+
+    /// How much longer than the failure detector the proxy waits for a silent replica.
+    pub(crate) fn patience(&self) -> Duration {
+        let step = (self.futile_switches() as usize).min(PATIENCE_SECONDS.len() - 1);
+        Duration::from_secs(PATIENCE_SECONDS[step])
+    }
+
+    /// The switches that led to another one before the new replica was steady.
+    fn futile_switches(&self) -> u32 {
+        self.switches_in_a_row.saturating_sub(1)
+    }
+
+    /// Whether recent switches speak against another one for this reason.
+    fn must_stay(&self, reason: &str, now: Instant) -> bool {
+        let is_patient = match reason {
+            "silent" => self.failing_since.is_some_and(|at| now - at < self.patience()),
+            _ => {
+                let cooldown = RETURN_COOLDOWN * self.futile_switches();
+                self.left_at.values().any(|at| now - *at < cooldown)
+            }
+        };
+        is_patient || self.is_settling(now)
     }
 
     pub(crate) fn on_connected(&mut self, target: Arc<Endpoint>) {
@@ -163,6 +199,12 @@ impl ReplicaSelector {
             // The suspected replica was alive, so lengthen the failure detector's timeout.
             if let Some((_, last_response)) = self.suspect.take_if(|(suspect, _)| suspect == address) {
                 self.detector.record_gap(now - last_response);
+            }
+            if (self.chosen.as_ref()).is_some_and(|chosen| chosen.address == address) {
+                self.probes_in_a_row = self.probes_in_a_row.saturating_add(1);
+            }
+            if self.probes_in_a_row >= STEADY_PROBES {
+                self.switches_in_a_row = 0;
             }
         }
     }
@@ -249,7 +291,8 @@ impl ReplicaSelector {
                 after_fault.or_else(|| self.pick_if_better(now))?
             }
         };
-        if self.is_settling(now) && !matches!(reason, "disconnected" | "not_ready") {
+        let is_forced = matches!(reason, "disconnected" | "not_ready");
+        if !is_forced && self.must_stay(reason, now) {
             // Another replica works, so the cluster is not lost.
             self.last_served = Some(now);
             return None;
@@ -259,7 +302,8 @@ impl ReplicaSelector {
             self.settling_since = Some(now);
         }
         if let Some(old) = self.chosen.replace(next) {
-            self.last_switch = Some((old.node, now));
+            self.left_at.insert(old.node, now);
+            self.switches_in_a_row += u32::from(!is_forced);
             self.suspect = last_response
                 .filter(|_| is_silent)
                 .map(|last_response| (old.address.clone(), last_response));
@@ -267,6 +311,7 @@ impl ReplicaSelector {
         // Reset the detector, so that the old replica's silence is not counted against the new one.
         self.detector.tick(now, None);
         (self.failing_since, self.worse_since) = (None, None);
+        self.probes_in_a_row = 0;
         Some(reason)
     }
 
@@ -283,6 +328,7 @@ impl ReplicaSelector {
     fn pick_after_failure(&mut self, now: Instant) -> Option<Arc<Endpoint>> {
         let since = *self.failing_since.get_or_insert(now);
         self.last_failure = now;
+        self.probes_in_a_row = 0;
         // If the link to the other replica is congested, a lost packet explains a longer silence of this one.
         let silent_since = self
             .current()
@@ -303,10 +349,9 @@ impl ReplicaSelector {
     fn pick_if_better(&mut self, now: Instant) -> Option<(Arc<Endpoint>, &'static str)> {
         let current = self.current()?;
         let was_recently_abandoned = |other: &Health| {
+            let left_at = self.left_at.get(&other.target.node);
             other.had_fault_within(RETURN_COOLDOWN, now)
-                || self
-                    .last_switch
-                    .is_some_and(|(node, at)| node == other.target.node && now - at < RETURN_COOLDOWN)
+                || left_at.is_some_and(|at| now - *at < RETURN_COOLDOWN)
         };
         let better = self.others().filter(|other| {
             let is_preferred = other.rank() > current.rank() && !other.is_much_slower_than(current);

@@ -162,3 +162,35 @@ fn queued_dials_extend_the_settle_time_but_do_not_start_it() {
     assert!(sim.run(9_000, [FAST, Some(60)]).is_empty());
     assert_eq!(sim.run(2_000, [FAST, Some(60)]), ["slow"]);
 }
+
+/// Whichever replica is in use needs `latency_ms` for a probe. Returns the number of switches.
+fn overload(sim: &mut Simulation, ms: u32, latency_ms: u64) -> usize {
+    let mut step = || match sim.node() {
+        Some(0) => sim.run(20, [Some(latency_ms), FAST]).len(),
+        _ => sim.run(20, [FAST, Some(latency_ms)]).len(),
+    };
+    (0..ms / 20).map(|_| step()).sum()
+}
+
+#[test]
+fn the_switches_end_if_each_replica_falls_silent_under_the_load() {
+    let mut sim = Simulation::new();
+    assert_eq!(overload(&mut sim, 10_000, 2_000), 3);
+    assert_eq!(overload(&mut sim, 45_000, 2_000), 0);
+}
+
+#[test]
+fn a_steady_replica_makes_the_next_switch_prompt_again() {
+    let mut sim = Simulation::new();
+    overload(&mut sim, 10_000, 2_000);
+    assert!(sim.run(1_000, [FAST, FAST]).is_empty());
+    assert_eq!(overload(&mut sim, 600, 2_000), 1);
+}
+
+#[test]
+fn a_disconnected_replica_is_left_at_once_after_futile_switches() {
+    let mut sim = Simulation::new();
+    overload(&mut sim, 10_000, 2_000);
+    sim.selector.on_disconnected(&sim.node().unwrap().to_string());
+    assert_eq!(sim.run(60, [FAST, FAST]), ["disconnected"]);
+}

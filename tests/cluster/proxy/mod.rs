@@ -12,6 +12,7 @@ mod locks;
 mod log;
 mod many_clients;
 pub(crate) mod memory_network;
+mod overload;
 mod paths;
 mod process;
 mod program;
