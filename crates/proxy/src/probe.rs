@@ -75,7 +75,7 @@ impl Prober {
             let replace = || async {
                 sleep(REPLACE_AFTER + connection.http2.activity.round_trip_max() * 2).await;
                 // A new connection to the replica in use reconnects every client, as a switch does.
-                sleep(self.replicas.patience()).await;
+                sleep(self.replicas.extra_timeout()).await;
                 self.connect().await
             };
             let replacement = tokio::select! {

@@ -171,8 +171,8 @@ impl ReplicaMonitor {
         self.state().selector.probe_interval()
     }
 
-    pub(crate) fn patience(&self) -> Duration {
-        self.state().selector.patience()
+    pub(crate) fn extra_timeout(&self) -> Duration {
+        self.state().selector.extra_timeout()
     }
 
     pub(crate) fn generation(&self) -> u64 {

@@ -8,7 +8,7 @@
 //! failed dial, or a late call or renewal.
 //!
 //! A switch reconnects every client and repeats their calls. If all replicas are slow, that makes the next one look
-//! silent too. So each switch in a row makes the proxy more patient, until a replica responds steadily.
+//! silent too. So each switch in a row lengthens the timeout, until a replica responds steadily.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ const SETTLE_TIME_PER_CLIENT: Duration = Duration::from_millis(10);
 /// A replica is steady once it has passed this many probes without a silence. A healthy one needs half a second.
 const STEADY_PROBES: u32 = 25;
 /// A silent replica gets this many further seconds after 0, 1, 2, ... futile switches.
-const PATIENCE_SECONDS: [u64; 5] = [0, 1, 2, 4, 8];
+const EXTRA_TIMEOUT_SECONDS: [u64; 5] = [0, 1, 2, 4, 8];
 
 /// A replica and the probe connection to it. Reconnecting creates a new `Endpoint`.
 #[derive(Debug)]
@@ -150,9 +150,9 @@ impl ReplicaSelector {
     }
 
     /// How much longer than the failure detector the proxy waits for a silent replica.
-    pub(crate) fn patience(&self) -> Duration {
-        let step = (self.futile_switches() as usize).min(PATIENCE_SECONDS.len() - 1);
-        Duration::from_secs(PATIENCE_SECONDS[step])
+    pub(crate) fn extra_timeout(&self) -> Duration {
+        let step = (self.futile_switches() as usize).min(EXTRA_TIMEOUT_SECONDS.len() - 1);
+        Duration::from_secs(EXTRA_TIMEOUT_SECONDS[step])
     }
 
     /// The switches that led to another one before the new replica was steady.
@@ -162,14 +162,16 @@ impl ReplicaSelector {
 
     /// Whether recent switches speak against another one for this reason.
     fn must_stay(&self, reason: &str, now: Instant) -> bool {
-        let is_patient = match reason {
-            "silent" => self.failing_since.is_some_and(|at| now - at < self.patience()),
+        let is_backing_off = match reason {
+            "silent" => self
+                .failing_since
+                .is_some_and(|at| now - at < self.extra_timeout()),
             _ => {
                 let cooldown = RETURN_COOLDOWN * self.futile_switches();
                 self.left_at.values().any(|at| now - *at < cooldown)
             }
         };
-        is_patient || self.is_settling(now)
+        is_backing_off || self.is_settling(now)
     }
 
     pub(crate) fn on_connected(&mut self, target: Arc<Endpoint>) {
