@@ -98,6 +98,14 @@ pub enum StoreError {
     },
 }
 
+impl StoreError {
+    /// Whether a snapshot was dropped because the disk has no room for it.
+    #[must_use]
+    pub fn is_snapshot_without_room(&self) -> bool {
+        matches!(self, Self::Snapshot(SnapshotError::Io { cause, .. }) if is_full(cause))
+    }
+}
+
 /// Why a snapshot was not written, received or read. The store keeps running.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SnapshotError {

@@ -13,3 +13,9 @@ pub const MEMBERSHIPS_KEPT: usize = 32;
 pub const QUEUE_BYTES_SOFT: usize = 64 * 1024 * 1024;
 /// The hard limit on queued bytes. Exceeding it, by ignoring the backpressure, stops the store.
 pub const QUEUE_BYTES_HARD: usize = 256 * 1024 * 1024;
+
+/// The unit of all thresholds of disk space. It is smaller on a small volume, which must stay usable.
+#[must_use]
+pub fn disk_margin(volume_bytes: u64) -> u64 {
+    (volume_bytes / 32).min(16 * 1024 * 1024)
+}

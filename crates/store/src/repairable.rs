@@ -225,6 +225,10 @@ impl Store for RepairableStore {
         self.current().store.close()
     }
 
+    fn space_measurements(&self) -> Option<watch::Receiver<()>> {
+        self.current().store.space_measurements()
+    }
+
     fn repair(&self) -> Option<&dyn Repair> {
         Some(self)
     }

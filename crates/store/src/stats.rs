@@ -26,6 +26,14 @@ pub struct StoreStats {
     pub log_bytes: u64,
     /// Bytes of the newest snapshot.
     pub snapshot_bytes: u64,
+    /// The size of the data directory's volume; 0 if it is unknown.
+    pub volume_bytes: u64,
+    /// The free bytes on that volume, without the store's reserve.
+    pub free_bytes: u64,
+    /// Whether a snapshot was being written or received when `free_bytes` was measured.
+    pub has_unfinished_snapshot: bool,
+    /// The size of the snapshot that the leader keeps offering and that does not fit; otherwise 0.
+    pub rejected_snapshot_bytes: u64,
 }
 
 const RECENT_FLUSHES_MAX: usize = 1024;

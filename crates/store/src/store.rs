@@ -177,6 +177,12 @@ pub trait Store: Send + Sync + 'static {
     /// [`StoreError::Closed`].
     fn close(&self) -> BoxFuture<'_, ()>;
 
+    /// Changes with each measurement of the free space in [`Self::stats`], if this store measures it.
+    #[doc(hidden)]
+    fn space_measurements(&self) -> Option<watch::Receiver<()>> {
+        None
+    }
+
     /// The repairs at startup, if this store supports them.
     #[doc(hidden)]
     fn repair(&self) -> Option<&dyn Repair> {

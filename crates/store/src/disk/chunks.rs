@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::directory::{replace_file, sync_directory};
 use super::record::{Record, UnknownKind};
+use super::space::Space;
 use super::{descriptors, permissions};
 use crate::error::OpenError;
 
@@ -112,6 +113,7 @@ pub(super) struct ChunkFiles {
     pub(super) shared: Arc<SharedChunks>,
     /// Returns once `directory` is the one that the store has locked.
     pub(super) wait_for_directory: Box<dyn Fn() -> io::Result<()> + Send>,
+    pub(super) space: Space,
 }
 
 impl ChunkFiles {
@@ -133,6 +135,7 @@ impl ChunkFiles {
             written: chunks.last().map_or(0, |last| last.start + last.bytes),
             buffer: Vec::new(),
             wait_for_directory: Box::new(|| Ok(())),
+            space: Space::default(),
             shared: Arc::new(SharedChunks {
                 durable: Mutex::new(chunks),
                 wants_new_chunk: AtomicBool::new(false),
@@ -175,7 +178,9 @@ impl ChunkFiles {
             return Ok(());
         };
         (self.wait_for_directory)()?;
-        file.write_all_at(&self.buffer, self.written - start)?;
+        // Each attempt writes the same bytes to the same place, so nothing ever follows a partial record.
+        let write = || file.write_all_at(&self.buffer, self.written - start);
+        self.space.retry_while_full(self.buffer.len() as u64, write)?;
         file.sync_data()?;
         // A sync also succeeds on a deleted file. An acknowledgement or a new chunk follows it.
         (self.wait_for_directory)()?;
@@ -211,7 +216,9 @@ impl ChunkFiles {
 
     fn create_chunk(&mut self) -> io::Result<()> {
         let (start, path) = (self.written, self.directory.join(file_name(self.written)));
-        let file = permissions::create_new(&path)?;
+        let file = self
+            .space
+            .retry_while_full(0, || permissions::create_new(&path))?;
         let inode = file.metadata()?.ino();
         self.files.insert(start, file);
         self.shared.durable().push(Chunk {

@@ -14,6 +14,7 @@ use super::descriptors;
 use super::lock::DirectoryLock;
 use super::metadata_db::DurableSled;
 use super::snapshot_dir::SnapshotFiles;
+use super::space::Space;
 use crate::error::{StoreError, StoreFault};
 use crate::log_queue::LogQueue;
 use crate::metadata::StoreMetadata;
@@ -74,12 +75,20 @@ pub(super) struct FilesThread {
     sender: mpsc::Sender<Option<Job>>,
     /// The log's write queue, which also records whether the store has failed or been closed.
     log_queue: Arc<LogQueue>,
+    pub(super) space: Space,
 }
 
 impl FilesThread {
-    pub(super) fn new(log_queue: Arc<LogQueue>) -> (Self, mpsc::Receiver<Option<Job>>) {
+    pub(super) fn new(log_queue: Arc<LogQueue>, space: Space) -> (Self, mpsc::Receiver<Option<Job>>) {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        (Self { sender, log_queue }, receiver)
+        (
+            Self {
+                sender,
+                log_queue,
+                space,
+            },
+            receiver,
+        )
     }
 
     pub(super) async fn run<T: Send + 'static>(

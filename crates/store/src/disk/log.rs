@@ -1,8 +1,8 @@
 //! The log on disk. One thread takes a batch from the queue, writes its records and syncs them.
 //!
-//! Writes reach the disk in queue order, and a batch is acknowledged after one fdatasync. A failed write ends the
-//! thread; nothing is retried. Only reads of entries that have left the in-memory tail come here, and those
-//! entries are durable.
+//! Writes reach the disk in queue order, and a batch is acknowledged after one fdatasync. A write to a full disk
+//! [waits](super::space). Any other failure ends the thread, and a sync is never repeated. Only reads of entries that have
+//! left the in-memory tail come here, and those entries are durable.
 
 use std::io;
 use std::iter;
@@ -18,6 +18,7 @@ use super::etcd_fence::EtcdFence;
 use super::lock::DirectoryLock;
 use super::log_index::LogIndex;
 use super::record::Record;
+use super::space::Space;
 use crate::error::{OpenError, StoreError, StoreFault};
 use crate::log_queue::{Batch, Job, LogQueue, WriterAction};
 use crate::log_view::{LogWrite, Violation};
@@ -78,8 +79,9 @@ impl DiskLog {
     }
 
     /// Executes batches from `log_queue` until the store is closed or fails.
-    pub(super) fn run(mut self, log_queue: &Arc<LogQueue>, lock: Arc<DirectoryLock>) {
+    pub(super) fn run(mut self, log_queue: &Arc<LogQueue>, lock: Arc<DirectoryLock>, space: Space) {
         descriptors::protect_this_thread(log_queue);
+        self.files.space = space;
         let queue = Arc::clone(log_queue);
         self.files.wait_for_directory =
             Box::new(move || lock.wait_until_in_place(&|| queue.check_open().is_err()));

@@ -21,6 +21,7 @@ use super::options::DiskOptions;
 use super::own_files::OwnFiles;
 use super::permissions::any_user_can_enter;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, prepare_directory};
+use super::reserve::Reserve;
 use super::snapshot_dir::{SnapshotFiles, SnapshotScan, position_of, scan};
 use crate::error::{OpenError, SnapshotError};
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile};
@@ -35,6 +36,7 @@ pub(super) struct OpenedDirectory {
     pub(super) view: LogView,
     pub(super) log: DiskLog,
     pub(super) files_state: FilesState,
+    pub(super) reserve: Option<Reserve>,
     /// The durations of a few small synced writes.
     pub(super) probe_times: Vec<Duration>,
 }
@@ -96,6 +98,9 @@ pub(super) fn check_directory(
 pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<OpenedDirectory, OpenError> {
     misplaced::fail_if_data_is_in_ancestor_or_child(root)?;
     let (directory, lock) = prepare_directory(root)?;
+    if options.has_reserve {
+        Reserve::make_room_to_open(root);
+    }
     let CheckedDirectory {
         identity_file,
         log: LogScan {
@@ -178,11 +183,14 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     let probe_times = lock
         .probe_disk()
         .map_err(|error| OpenError::io("writing to", root, error))?;
+    let reserve = options.has_reserve.then(|| Reserve::open(root)).transpose();
+    let reserve = reserve.map_err(|error| OpenError::io("creating the reserve in", root, error))?;
     Ok(OpenedDirectory {
         lock,
         view,
         log,
         files_state,
+        reserve,
         probe_times,
     })
 }

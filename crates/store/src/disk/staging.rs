@@ -10,13 +10,14 @@ use super::etcd_fence::is_etcd_entry;
 use super::lock::DirectoryLock;
 use super::options::DiskOptions;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
+use super::reserve::RESERVE_FILE;
 use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
 /// Entries that an empty directory may have, besides etcd's: leftovers of an earlier attempt, `lost+found` and
 /// generated certificates.
-const IGNORED_ENTRIES: [&str; 4] = ["LOCK", NEXT_TMP_DIR, "lost+found", "fixtures"];
+const IGNORED_ENTRIES: [&str; 5] = ["LOCK", RESERVE_FILE, NEXT_TMP_DIR, "lost+found", "fixtures"];
 
 /// A data directory that is being built. If it is dropped before [`finish`](Self::finish), it is removed.
 #[derive(Debug)]
@@ -244,6 +245,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for (name, is_empty) in [
             ("LOCK", true),
+            ("RESERVE", true),
             ("lost+found", true),
             ("member", true),
             ("member.before-quorate", true),

@@ -18,6 +18,7 @@ use super::files::{self, FilesThread, SharedMetadata};
 use super::open::{self, OpenedDirectory, open_directory};
 use super::options::DiskOptions;
 use super::scrub::DiskScrub;
+use super::space::Space;
 use super::threads::{FILES_THREAD, LOG_THREAD};
 use super::{metadata_db, snapshots};
 use crate::error::{OpenError, StoreError, StoreFault};
@@ -108,6 +109,7 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
         view,
         log,
         files_state,
+        reserve,
         probe_times,
     } = opened_directory;
     let lock = Arc::new(lock);
@@ -117,7 +119,16 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
         FlushTimes::from_probes(probe_times),
     ));
     let shared = Arc::clone(&files_state.shared);
-    let (files, jobs) = FilesThread::new(Arc::clone(&log_queue));
+    let thread_error = |error| OpenError::io("starting a thread for", Path::new("the store"), error);
+    let space = reserve.map(|reserve| Space::start(reserve, Arc::clone(&log_queue)));
+    let space = match space.transpose() {
+        Ok(space) => space.unwrap_or_default(),
+        Err(error) => {
+            send_opened(Err(thread_error(error)));
+            return;
+        }
+    };
+    let (files, jobs) = FilesThread::new(Arc::clone(&log_queue), space.clone());
 
     let (running, threads_exited) = watch::channel(());
     let (files_log_queue, files_guards) = (Arc::clone(&log_queue), (Arc::clone(&lock), running.clone()));
@@ -145,13 +156,12 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
             thread,
         ))),
         Err(error) => {
-            let error = OpenError::io("starting a thread for", Path::new("the store"), error);
-            send_opened(Err(error));
+            send_opened(Err(thread_error(error)));
             false
         }
     };
-    if caller_has_store && catch_unwind(AssertUnwindSafe(|| log.run(&log_queue, Arc::clone(&lock)))).is_err()
-    {
+    let run = AssertUnwindSafe(|| log.run(&log_queue, Arc::clone(&lock), space));
+    if caller_has_store && catch_unwind(run).is_err() {
         log_queue.fail(StoreFault::invariant("the log's thread panicked"));
     }
     // Release the lock first, so that the directory is free when `close` returns.
@@ -254,6 +264,7 @@ impl Store for DiskStore {
         Box::pin(self.files.run(move |files_state| {
             let mut metadata = files_state.metadata.clone();
             if metadata.set_identity(identity)? {
+                files.space.make_room_for_metadata();
                 open::write_identity(&files_state.identity_path, &files_state.sled, &metadata)
                     .map_err(|(path, error)| files.fail_store("writing", path, error))?;
                 files_state.set_metadata(metadata);
@@ -273,6 +284,7 @@ impl Store for DiskStore {
             metadata.add_membership(position, membership)?;
             let batch =
                 metadata_db::encode_memberships(&files_state.metadata.memberships, &metadata.memberships);
+            files.space.make_room_for_metadata();
             let written = files_state.sled.write(batch);
             written.map_err(|error| files.fail_store("writing metadata", &files_state.sled.path, error))?;
             files_state.set_metadata(metadata);
@@ -283,8 +295,12 @@ impl Store for DiskStore {
     fn stats(&self) -> StoreStats {
         StoreStats {
             snapshot_bytes: self.snapshot().map_or(0, |snapshot| snapshot.id.bytes),
-            ..self.log_queue.stats()
+            ..self.files.space.complete(self.log_queue.stats())
         }
+    }
+
+    fn space_measurements(&self) -> Option<watch::Receiver<()>> {
+        self.files.space.measurements()
     }
 
     fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>> {

@@ -63,8 +63,11 @@ impl DiskVolume {
 impl Volume for DiskVolume {
     fn open(&self) -> BoxFuture<'_, Result<Opened, OpenError>> {
         Box::pin(async {
-            let opening =
-                DiskStore::open_as(&self.directory.root, DiskOptions::default(), self.replaces_etcd);
+            let options = DiskOptions {
+                has_reserve: true,
+                ..DiskOptions::default()
+            };
+            let opening = DiskStore::open_as(&self.directory.root, options, self.replaces_etcd);
             let error = match opening.await {
                 Err(error) if error.is_damage() => error,
                 opened => return Ok(Opened::Intact(Arc::new(opened?))),

@@ -1,4 +1,4 @@
-//! Full, read-only and failing disks. The store must stop with a clear error and lose no acknowledged write.
+//! Read-only and failing disks, and full ones without a reserve. The store must stop with a clear error and lose no acknowledged write.
 
 use std::fs::{self, File, OpenOptions};
 use std::future::Future;

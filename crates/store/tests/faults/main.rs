@@ -5,6 +5,7 @@ mod descriptors;
 mod disk_faults;
 mod kill;
 mod power_cut;
+mod reserve;
 #[path = "../support/mod.rs"]
 mod support;
 mod trials;
@@ -24,7 +25,7 @@ fn main() -> ExitCode {
     // The tests measure time, change limits and use loop devices, so they run one at a time.
     arguments.test_threads = Some(1);
     let mut tests = trials::trials(&[kill::TESTS, descriptors::TESTS].concat(), None);
-    let loop_device_tests = [power_cut::TESTS, disk_faults::TESTS].concat();
+    let loop_device_tests = [power_cut::TESTS, disk_faults::TESTS, reserve::TESTS].concat();
     tests.extend(trials::trials(&loop_device_tests, device::skip_reason()));
     libtest_mimic::run(&arguments, tests).exit_code()
 }

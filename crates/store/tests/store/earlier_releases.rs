@@ -21,6 +21,7 @@ use crate::support::{append, entry_of, pos, purge, read_all, save_vote, truncate
 const OPTIONS: DiskOptions = DiskOptions {
     chunk_bytes: 1000,
     tail_bytes: 0,
+    has_reserve: false,
 };
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

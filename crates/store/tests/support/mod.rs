@@ -46,6 +46,7 @@ pub fn small_chunks() -> DiskOptions {
     DiskOptions {
         chunk_bytes: 4096,
         tail_bytes: 4096,
+        has_reserve: false,
     }
 }
 

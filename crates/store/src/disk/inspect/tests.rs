@@ -23,6 +23,7 @@ async fn sample() -> (tempfile::TempDir, PathBuf, Vec<PathBuf>) {
     let options = DiskOptions {
         chunk_bytes: CHUNK_BYTES,
         tail_bytes: CHUNK_BYTES,
+        has_reserve: false,
     };
     let store = DiskStore::open(dir.path(), options).await.unwrap();
     let vote = |term, committed| Vote {

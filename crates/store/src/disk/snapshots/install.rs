@@ -23,6 +23,7 @@ pub(super) fn install(
     }
     let directory = files_state.snapshots.directory.clone();
     let to = directory.join(file_name(snapshot.id.last));
+    thread.space.make_room_for_metadata();
     // After a failure from here on, it is unknown which snapshot would survive a crash, so stop the store.
     let installed = fs::rename(from, &to).and_then(|()| sync_directory(&directory));
     installed.map_err(|error| thread.fail_store("installing a snapshot", &directory, error))?;

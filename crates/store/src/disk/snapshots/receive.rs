@@ -2,7 +2,8 @@
 //! the whole file at the end.
 //!
 //! A disk error here stops the store, as it does for the log. A replica that needs a snapshot is sent nothing
-//! else until it has one, so it would otherwise run forever without noticing that it cannot store anything.
+//! else until it has one, so it would otherwise run forever without noticing that it cannot store anything. A full
+//! disk is the exception: the file is dropped, and the replica reports the space that it lacks.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -17,7 +18,8 @@ use crate::disk::descriptors::{self, RefillOnDrop};
 use crate::disk::files::FilesThread;
 use crate::disk::permissions;
 use crate::disk::snapshot_dir::{NO_TRANSFER, READ_BUFFER_BYTES, SYNC_EVERY_BYTES};
-use crate::error::{SnapshotError, StoreError};
+use crate::disk::space::{Space, UnfinishedSnapshot};
+use crate::error::{SnapshotError, StoreError, is_full};
 use crate::snapshot::{
     Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotReceiver, check_chunk, check_received,
 };
@@ -27,6 +29,7 @@ struct PartialFile {
     received: u64,
     unflushed: u64,
     _refill: RefillOnDrop,
+    _unfinished: UnfinishedSnapshot,
 }
 
 pub(in crate::disk) struct Receiver {
@@ -47,7 +50,8 @@ impl Receiver {
                 let path = directory.join(format!("{id}.part"));
                 let transfer_id = files_state.snapshots.next_id();
                 files_state.snapshots.current_transfer = transfer_id;
-                let partial = resume(&directory, &path).map_err(|error| fault(&job_thread, &path, error))?;
+                let partial = resume(&directory, &path, id, &job_thread.space);
+                let partial = partial.map_err(|error| fault(&job_thread, id, &path, error))?;
                 Ok((path, transfer_id, partial))
             })
             .await?;
@@ -63,8 +67,8 @@ impl Receiver {
 }
 
 /// Removes other partial files, and truncates this one after its last complete frame: a crash may have
-/// damaged the rest.
-fn resume(directory: &Path, path: &Path) -> io::Result<PartialFile> {
+/// damaged the rest. Fails if the missing part does not fit.
+fn resume(directory: &Path, path: &Path, id: SnapshotId, space: &Space) -> io::Result<PartialFile> {
     for file in descriptors::open(|| fs::read_dir(directory))? {
         let other = file?.path();
         if other != path && other.extension().is_some_and(|extension| extension == "part") {
@@ -80,20 +84,30 @@ fn resume(directory: &Path, path: &Path) -> io::Result<PartialFile> {
         }
     }
     file.set_len(received)?;
+    space.check_snapshot_fits(id.bytes.saturating_sub(received))?;
+    space.set_rejected_snapshot(None);
     Ok(PartialFile {
         file,
         received,
         unflushed: 0,
         _refill: RefillOnDrop,
+        _unfinished: space.begin_snapshot(),
     })
 }
 
-fn fault(thread: &FilesThread, path: &Path, error: io::Error) -> StoreError {
-    thread.fail_store("receiving a snapshot", path, error)
+fn fault(thread: &FilesThread, id: SnapshotId, path: &Path, error: io::Error) -> StoreError {
+    if !is_full(&error) {
+        return thread.fail_store("receiving a snapshot", path, error);
+    }
+    // If this removal fails, the next transfer checks the file.
+    let _ = fs::remove_file(path);
+    thread.space.set_rejected_snapshot(Some(id.bytes));
+    SnapshotError::io(path, error).into()
 }
 
 impl PartialFile {
-    fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
+    fn write(&mut self, chunk: &[u8], space: &Space) -> io::Result<()> {
+        space.make_room_for_snapshot(chunk.len() as u64)?;
         self.file.write_all_at(chunk, self.received)?;
         self.received += chunk.len() as u64;
         self.unflushed += chunk.len() as u64;
@@ -114,13 +128,14 @@ impl SnapshotReceiver for Receiver {
         Box::pin(async move {
             check_chunk(self.id, self.received, offset, chunk.len() as u64)?;
             let mut partial = self.partial.take().ok_or(SnapshotError::Cancelled)?;
-            let (thread, path, transfer_id) = (self.thread.clone(), self.path.clone(), self.transfer_id);
+            let (thread, path) = (self.thread.clone(), self.path.clone());
+            let (id, transfer_id) = (self.id, self.transfer_id);
             let job = self.thread.run(move |files_state| {
                 if files_state.snapshots.current_transfer != transfer_id {
                     return Err(SnapshotError::Superseded.into());
                 }
-                let written = partial.write(&chunk);
-                written.map_err(|error| fault(&thread, &path, error))?;
+                let written = partial.write(&chunk, &thread.space);
+                written.map_err(|error| fault(&thread, id, &path, error))?;
                 Ok(partial)
             });
             let partial = job.await?;
@@ -147,7 +162,7 @@ impl SnapshotReceiver for Receiver {
                         .file
                         .sync_all()
                         .and_then(|()| descriptors::open(|| File::open(&path)));
-                    let file = checked.map_err(|error| fault(&thread, &path, error))?;
+                    let file = checked.map_err(|error| fault(&thread, id, &path, error))?;
                     match check_received(id, BufReader::with_capacity(READ_BUFFER_BYTES, file)) {
                         Ok(snapshot) => {
                             files_state.snapshots.current_transfer = NO_TRANSFER;
@@ -159,10 +174,10 @@ impl SnapshotReceiver for Receiver {
                             installed
                         }
                         Err(ReadError::Invalid(error)) => {
-                            fs::remove_file(&path).map_err(|error| fault(&thread, &path, error))?;
+                            fs::remove_file(&path).map_err(|error| fault(&thread, id, &path, error))?;
                             Err(error.into())
                         }
-                        Err(ReadError::Io(error)) => Err(fault(&thread, &path, error)),
+                        Err(ReadError::Io(error)) => Err(fault(&thread, id, &path, error)),
                     }
                 })
                 .await

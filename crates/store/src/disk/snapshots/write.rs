@@ -10,6 +10,7 @@ use super::install::install;
 use crate::disk::files::FilesThread;
 use crate::disk::permissions;
 use crate::disk::snapshot_dir::SYNC_EVERY_BYTES;
+use crate::disk::space::{Space, UnfinishedSnapshot};
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, SnapshotWriter};
 
@@ -18,18 +19,24 @@ struct TempFile {
     path: PathBuf,
     file: File,
     unflushed: u64,
+    space: Space,
+    _unfinished: UnfinishedSnapshot,
 }
 
 impl TempFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        let written = self.file.write_all(bytes).and_then(|()| {
-            self.unflushed += bytes.len() as u64;
-            if self.unflushed >= SYNC_EVERY_BYTES {
-                self.unflushed = 0;
-                self.file.sync_data()?;
-            }
-            Ok(())
-        });
+        let written = self
+            .space
+            .make_room_for_snapshot(bytes.len() as u64)
+            .and_then(|()| {
+                self.file.write_all(bytes)?;
+                self.unflushed += bytes.len() as u64;
+                if self.unflushed >= SYNC_EVERY_BYTES {
+                    self.unflushed = 0;
+                    self.file.sync_data()?;
+                }
+                Ok(())
+            });
         written.map_err(|error| SnapshotError::io(&self.path, error))
     }
 }
@@ -63,6 +70,7 @@ pub(in crate::disk) struct Writer {
 
 impl Writer {
     pub(in crate::disk) async fn create(thread: FilesThread, meta: SnapshotMeta) -> Result<Self, StoreError> {
+        let space = thread.space.clone();
         let writing = thread
             .run(move |files_state| {
                 let number = files_state.snapshots.next_id();
@@ -73,6 +81,8 @@ impl Writer {
                     path,
                     file,
                     unflushed: 0,
+                    _unfinished: space.begin_snapshot(),
+                    space,
                 };
                 let mut bytes = Vec::new();
                 let encoder = Encoder::new(meta, &mut bytes);
