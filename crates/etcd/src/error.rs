@@ -207,7 +207,7 @@ pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
         Unavailable::NotLeader { leader: None, .. } => no_leader(),
         Unavailable::NotLeader { leader: Some(_), .. } => Status::unavailable("etcdserver: leader changed"),
         Unavailable::OutcomeUnknown | Unavailable::TimedOut => timed_out(),
-        error if error.is_out_of_memory() => no_space(),
+        error if error.is_out_of_memory() || error.is_out_of_disk_space() => no_space(),
         Unavailable::Overloaded { .. } => too_many_requests(),
         Unavailable::TooLarge { .. } => invalid(BadRequest::TooLarge),
         Unavailable::Stopped => stopped(),

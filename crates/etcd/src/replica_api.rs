@@ -152,8 +152,8 @@ impl ReplicaApi for Replica {
 
     fn space(&self) -> KvSpace {
         let mut space = self.kv_space();
-        // For etcd's clients, the memory alarm is a quota that is used up.
-        if self.has_memory_alarm() {
+        // For etcd's clients, either alarm is a quota that is used up.
+        if self.has_memory_alarm() || self.has_disk_alarm() {
             space.quota_bytes = space.quota_bytes.min(space.taken_bytes);
         }
         space

@@ -42,7 +42,7 @@ pub enum StoreError {
     /// There is no leader, or the replica is overloaded or has stopped.
     #[error("{0}")]
     Unavailable(String),
-    /// The quota or the memory is used up.
+    /// The quota, the memory or the disk space is used up.
     #[error("{0}")]
     Full(String),
     /// The request exceeds a limit, or is wrong in another way.
@@ -87,7 +87,7 @@ impl StoreError {
         match why {
             Unavailable::OutcomeUnknown => Self::OutcomeUnknown,
             Unavailable::TooLarge { bytes } => Self::too_large(bytes),
-            why if why.is_out_of_memory() => Self::Full(why.to_string()),
+            why if why.is_out_of_memory() || why.is_out_of_disk_space() => Self::Full(why.to_string()),
             why => Self::Unavailable(why.to_string()),
         }
     }

@@ -52,6 +52,16 @@ impl Unavailable {
         what: "memory is short, so writes that add data are rejected until data is deleted or the limit is raised",
     };
 
+    pub(crate) const OUT_OF_DISK_SPACE: Self = Self::Overloaded {
+        what: "no majority has disk space, so writes that add data are rejected until there is room",
+    };
+
+    /// Returns whether a write that adds data was rejected because no majority of the replicas has disk space.
+    #[must_use]
+    pub fn is_out_of_disk_space(&self) -> bool {
+        *self == Self::OUT_OF_DISK_SPACE
+    }
+
     /// Returns whether a write that adds data was rejected because this replica or the leader is short of memory.
     #[must_use]
     pub fn is_out_of_memory(&self) -> bool {

@@ -11,7 +11,7 @@ use openraft::type_config::alias::SerdeInstantOf;
 use openraft::{Instant as _, ReadPolicy, ServerState};
 use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId, Position, Term};
-use tokio::sync::{Mutex, mpsc, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use super::failover::crash::LeaderDownReport;
 use super::failover::observations::LeaderObservations;
@@ -33,6 +33,7 @@ use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::Role;
 use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
+use crate::state::disk_space::DiskGauge;
 
 pub(crate) type MembershipEdit = openraft::ChangeMembers<NodeId, Member>;
 
@@ -46,6 +47,7 @@ pub(crate) struct Consensus {
     pub(crate) health: Arc<HealthTable>,
     pub(crate) transfers: LeadershipTransfers,
     pub(crate) digests: Arc<Digests>,
+    pub(crate) disk: Arc<DiskGauge>,
     /// True while this replica leads and no majority responds.
     pub(crate) isolated: watch::Receiver<bool>,
     /// The newest leader change in the applied log.
@@ -57,6 +59,8 @@ pub(crate) struct Consensus {
     /// The newest leader term (a term and its leader) whose first entry is applied here.
     pub(super) applied_term: watch::Receiver<Option<LeaderTerm>>,
     pub(super) crash_reports: mpsc::Sender<LeaderDownReport>,
+    /// Each request is told whether disk space was reclaimed.
+    pub(super) reclaim_requests: mpsc::UnboundedSender<oneshot::Sender<bool>>,
     /// Locked while a received snapshot waits for Raft, which keeps its file open.
     pub(super) installing_snapshot: Arc<Mutex<()>>,
     pub(super) copy_check: DataDirCopyCheck,

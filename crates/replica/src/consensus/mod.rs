@@ -4,6 +4,7 @@
 //! own calls over [`transport`], and use the rules of [`membership`].
 
 mod copies;
+mod disk_monitor;
 mod divergence;
 pub(crate) mod failover;
 mod handle;
@@ -13,6 +14,7 @@ mod leader_tracker;
 pub(crate) mod liveness;
 pub(crate) mod membership;
 mod raft;
+mod rewrite;
 mod scrub;
 mod start;
 pub(crate) mod term;

@@ -11,6 +11,7 @@ use quorate_types::{Incarnation, Index, Member};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::disk_monitor::DiskMonitor;
 use super::divergence;
 use super::failover::crash::{CrashElection, LeaderDownReport};
 use super::failover::detector::FailureDetector;
@@ -48,6 +49,7 @@ use crate::base::profile::Timing;
 use crate::base::tasks::TaskGroup;
 use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
+use crate::state::disk_space::DiskGauge;
 use crate::state::memory::gauge::MemoryGauge;
 
 /// The most crash reports queued for the election task. More are dropped, and the election timeout applies.
@@ -148,7 +150,8 @@ impl ConsensusSetup<'_> {
             tasks.stop_token(),
         ));
 
-        let health = Arc::new(self.health_table(raft.clone()));
+        let disk = Arc::new(DiskGauge::default());
+        let health = Arc::new(self.health_table(raft.clone(), Arc::clone(&disk)));
         let (transfers, transfer_task) = TransferTask::new(
             me,
             raft.clone(),
@@ -161,6 +164,7 @@ impl ConsensusSetup<'_> {
         tasks.spawn(transfer_task.run(tasks.stop_token()));
         let isolated = watch::Sender::new(false);
         let (crash_reports, reported) = mpsc::channel(CRASH_REPORTS_MAX);
+        let (reclaim_requests, requested) = mpsc::unbounded_channel();
         let consensus = Consensus {
             me,
             peers,
@@ -169,6 +173,7 @@ impl ConsensusSetup<'_> {
             health,
             transfers,
             digests,
+            disk,
             isolated: isolated.subscribe(),
             last_term_change,
             raft,
@@ -177,25 +182,37 @@ impl ConsensusSetup<'_> {
             disk_waits,
             applied_term,
             crash_reports,
+            reclaim_requests,
             installing_snapshot: Arc::default(),
             copy_check: self.copy_check.clone(),
             faults: self.faults.clone(),
         };
         self.start_failover(&consensus, isolated, quiet_periods, reported);
         self.start_peer_checks(&consensus);
+        let disk_monitor = DiskMonitor::new(consensus.clone()).run(requested);
+        tasks.spawn(
+            tasks
+                .stop_token()
+                .run_until_cancelled_owned(disk_monitor)
+                .map(drop),
+        );
         Ok(consensus)
     }
 
-    fn health_table(&self, raft: Raft) -> HealthTable {
+    fn health_table(&self, raft: Raft, disk: Arc<DiskGauge>) -> HealthTable {
         let (stopping, program_declines) = (self.stopping.clone(), self.program_declines.clone());
         let (priority, memory) = (self.leader_priority, Arc::clone(self.memory));
         HealthTable::new(move || {
             let applied = raft.data_metrics().borrow_watched().last_applied;
-            let program_declines = *program_declines.borrow();
+            let (program_declines, lacks_disk_space) = (*program_declines.borrow(), disk.is_short());
             Candidacy {
                 priority,
-                declines: *stopping.borrow() || memory.has_alarm() || program_declines == Some(true),
+                declines: *stopping.borrow()
+                    || memory.has_alarm()
+                    || lacks_disk_space
+                    || program_declines == Some(true),
                 has_program: program_declines.is_some(),
+                lacks_disk_space,
                 applied: Index(applied.map_or(0, |last| last.index)),
             }
         })

@@ -30,10 +30,11 @@ impl Replica {
         self.inner.memory.has_alarm()
     }
 
-    /// Returns the memory of deleted data to the kernel, while this replica keeps serving.
+    /// Returns the memory and the disk space of deleted data, while this replica keeps serving.
     #[doc(hidden)]
     pub async fn defragment(&self) -> Result<(), Unavailable> {
-        self.inner.memory.defragment().await
+        self.inner.memory.defragment().await?;
+        self.components()?.consensus.reclaim_disk_space().await
     }
 
     /// Waits until this replica has freed the history that compactions have dropped, or is stopping.

@@ -8,6 +8,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod certificates;
 mod components;
 mod deprecated;
+mod disk_space;
 pub(crate) mod forwarding;
 pub(crate) mod handle;
 mod health_status;

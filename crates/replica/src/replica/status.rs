@@ -10,7 +10,7 @@ use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
 
 use super::components::Components;
 use super::handle::Replica;
-use super::health_status;
+use super::{disk_space, health_status};
 use crate::base::fault::Fault;
 use crate::base::leadership::{LeaderChange, Leadership, Role};
 use crate::base::metrics::Gauge;
@@ -187,6 +187,7 @@ impl Replica {
             ));
         }
         if let Ok(components) = self.components() {
+            status.warnings.extend(disk_space::warnings(components));
             status.warnings.extend(health_status::warnings(components));
             status.warnings.extend(components.proposer.clock.skew_warning());
             if let Some(warnings) = inner.program_warnings.get() {
@@ -345,6 +346,7 @@ impl Replica {
         if let Some(components) = self.inner().bootstrap.components() {
             gauges.push(unassigned_work_gauge(&components.applied_state.image()));
             gauges.extend(self.memory_gauges());
+            gauges.extend(disk_space::gauges(components));
             gauges.extend(health_status::gauges(components));
             let space = components.applied_state.kv_space();
             gauges.push(Gauge::single(

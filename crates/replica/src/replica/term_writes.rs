@@ -74,7 +74,7 @@ impl Replica {
         let components = self.components()?;
         components.restored.wait_for_ids(deadline).await?;
         if !frees_space {
-            self.inner.memory.admit(command, None)?;
+            components.proposer.check_alarms(command, None)?;
         }
         let entry = command.encode(components.proposer.now_ms(), None);
         if entry.len() > COMMAND_BYTES_MAX {

@@ -174,7 +174,8 @@ pub(crate) fn encode_unavailable(unavailable: &Unavailable) -> wire::Unavailable
     };
     wire::Unavailable {
         why: Some(why),
-        out_of_memory: unavailable.is_out_of_memory(),
+        out_of_memory: unavailable.is_out_of_memory() || unavailable.is_out_of_disk_space(),
+        out_of_disk_space: unavailable.is_out_of_disk_space(),
     }
 }
 
@@ -189,6 +190,7 @@ pub(crate) fn decode_unavailable(unavailable: wire::Unavailable) -> Result<Unava
             }),
         },
         Why::OutcomeUnknown(_) => Unavailable::OutcomeUnknown,
+        Why::Overloaded(_) if unavailable.out_of_disk_space => Unavailable::OUT_OF_DISK_SPACE,
         Why::Overloaded(_) if unavailable.out_of_memory => Unavailable::OUT_OF_MEMORY,
         Why::Overloaded(_) => Unavailable::Overloaded {
             what: "too many requests in flight at the leader",

@@ -29,6 +29,7 @@ use crate::base::metrics::Metrics;
 use crate::base::proposal_result::ProposalResult;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::{Consensus, EntryResult, EntryResults, QuorumAck, SubmitOutcome};
+use crate::state::disk_space::DiskGauge;
 use crate::state::memory::gauge::MemoryGauge;
 
 const OVERLOADED: &str = "too many proposals in flight";
@@ -41,6 +42,7 @@ pub(crate) struct Proposer {
     /// See [`Self::ahead_of_clients`].
     bypass_queue: batcher::BatchQueue<QueuedProposal>,
     memory: Arc<MemoryGauge>,
+    disk: Arc<DiskGauge>,
     pub(crate) admission: AdmissionControl,
     /// True while this replica leads but cannot reach a majority.
     isolated: watch::Receiver<bool>,
@@ -77,6 +79,7 @@ impl Proposer {
             bypass_queue,
             admission: AdmissionControl::new(OVERLOADED),
             memory,
+            disk: Arc::clone(&consensus.disk),
             isolated: consensus.isolated.clone(),
             clock,
             metrics,
@@ -127,12 +130,34 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
         let started = Instant::now();
-        let decided = match self.memory.admit(command, request) {
+        let decided = match self.check_alarms(command, request) {
             Ok(()) => self.enqueue(entry, deadline).await,
             Err(error) => Err(error),
         };
         self.metrics.record_proposal(started.elapsed(), &decided);
         decided
+    }
+
+    /// During the memory alarm or the disk alarm, rejects a command that grows the state, unless it is a retry whose
+    /// result is cached.
+    pub(crate) fn check_alarms(
+        &self,
+        command: &Command,
+        request: Option<RequestId>,
+    ) -> Result<(), Unavailable> {
+        let rejection = if self.memory.has_alarm() {
+            Unavailable::OUT_OF_MEMORY
+        } else if self.disk.has_alarm() {
+            Unavailable::OUT_OF_DISK_SPACE
+        } else {
+            return Ok(());
+        };
+        if !command.grows_state() {
+            return Ok(());
+        }
+        let state = self.memory.state.get();
+        let cached = request.and_then(|id| state?.image().cached_result(id.client, id.sequence));
+        cached.map(drop).ok_or(rejection)
     }
 
     async fn enqueue(&self, entry: Bytes, deadline: Instant) -> Result<ProposalResult, Unavailable> {

@@ -1,4 +1,5 @@
-//! Returns the leadership to a voter with a higher priority, once that voter has been fit to lead for a while.
+//! Returns the leadership to a voter with a higher priority, once that voter has been fit to lead for a while. A
+//! leader that is short of disk space hands over to any fit voter at once.
 //!
 //! This is an ordinary transfer by a working leader, so it has no part in an election. Every replica counts the short
 //! tenures of the others, because any of them may lead next.
@@ -69,6 +70,8 @@ pub(crate) struct PriorityTask {
     backoff: Backoff,
     /// By process, so that a restart between two checks counts too.
     preferred: BTreeMap<BootId, Preferred>,
+    /// Each attempt pauses the writes, so a shortage causes one at most every [`WAIT_MIN`].
+    left_for_disk_space: Option<Instant>,
 }
 
 impl PriorityTask {
@@ -77,6 +80,7 @@ impl PriorityTask {
             consensus,
             backoff: Backoff::default(),
             preferred: BTreeMap::new(),
+            left_for_disk_space: None,
         }
     }
 
@@ -95,8 +99,12 @@ impl PriorityTask {
                     Err(_) => return,
                 },
                 _ = checks.tick(), if now.serving => {
-                    self.check_voters();
-                    self.transfer_if_due().await;
+                    if self.consensus.disk.is_short() {
+                        self.leave_for_disk_space().await;
+                    } else {
+                        self.check_voters();
+                        self.transfer_if_due().await;
+                    }
                 }
             }
         }
@@ -107,6 +115,25 @@ impl PriorityTask {
         let is_running = |node| self.consensus.observations.is_connected(node);
         let has_given_way = |former| is_running(former) && priority(former) < priority(leader);
         self.backoff.observe_leader(leader, Instant::now(), has_given_way);
+    }
+
+    async fn leave_for_disk_space(&mut self) {
+        let consensus = &self.consensus;
+        let is_successor = |(member, is_voter): &(Member, bool)| {
+            *is_voter && member.node != consensus.me && consensus.fitness(member.node).is_fit()
+        };
+        if self.left_for_disk_space.is_some_and(|at| at.elapsed() < WAIT_MIN)
+            || consensus.is_changing_voters()
+            || !consensus.latest_members().members.iter().any(is_successor)
+        {
+            return;
+        }
+        tracing::info!("this replica is short of disk space, and another voter is not");
+        self.left_for_disk_space = Some(Instant::now());
+        self.preferred.clear();
+        // The transfer logs its own failure.
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        let _ = consensus.transfers.transfer_leadership(None, deadline).await;
     }
 
     fn check_voters(&mut self) {

@@ -185,6 +185,11 @@ impl AppliedState {
             .is_ok_and(|machine| !machine.has_compacted_history())
     }
 
+    /// The state's size in memory, unless that would wait for the machine's lock.
+    pub(crate) fn try_state_bytes(&self) -> Option<u64> {
+        Some(self.applied.machine.try_lock().ok()?.state_bytes())
+    }
+
     /// Runs one step of a defragmentation, and returns where to continue. It waits until compacted history is
     /// freed, because the copies must fill the gaps that this leaves.
     pub(crate) fn defragment_step(&self, cursor: DefragmentCursor) -> Option<DefragmentCursor> {

@@ -100,9 +100,8 @@ fn alarms(replica: &Replica) -> Vec<&'static str> {
             KvAlarmKind::NoSpace => "NOSPACE",
             KvAlarmKind::Corrupt => "CORRUPT",
         });
-    raised
-        .chain((replica.kv_space().is_full() || replica.has_memory_alarm()).then_some("NOSPACE"))
-        .collect()
+    let lacks_space = replica.kv_space().is_full() || replica.has_memory_alarm() || replica.has_disk_alarm();
+    raised.chain(lacks_space.then_some("NOSPACE")).collect()
 }
 
 enum LocalRead {

@@ -7,11 +7,12 @@ use crate::consensus::transport::wire;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Candidacy {
     pub(crate) priority: i32,
-    /// It is stopping, has a memory alarm, or its program could not work as the leader.
+    /// It is stopping, is short of memory or disk space, or its program could not work as the leader.
     pub(crate) declines: bool,
     pub(crate) applied: Index,
     /// A program can register its code for the leader long after its replica has started.
     pub(crate) has_program: bool,
+    pub(crate) lacks_disk_space: bool,
 }
 
 impl Candidacy {
@@ -28,6 +29,7 @@ impl From<Candidacy> for wire::Candidacy {
             declines: candidacy.declines,
             applied_index: candidacy.applied.0,
             has_program: candidacy.has_program,
+            lacks_disk_space: candidacy.lacks_disk_space,
         }
     }
 }
@@ -39,6 +41,7 @@ impl From<wire::Candidacy> for Candidacy {
             declines: candidacy.declines,
             applied: Index(candidacy.applied_index),
             has_program: candidacy.has_program,
+            lacks_disk_space: candidacy.lacks_disk_space,
         }
     }
 }

@@ -15,7 +15,7 @@ pub struct Fitness {
     responds: bool,
     /// Neither it nor the link to it is far slower than the others.
     is_quick: bool,
-    /// It is not stopping, has no memory alarm, and has a working program if this replica has one.
+    /// It is not stopping, has enough memory and disk space, and has a working program if this replica has one.
     is_willing: bool,
     /// It has applied what this replica had a second ago. A successor serves only once it has applied its log.
     is_current: bool,

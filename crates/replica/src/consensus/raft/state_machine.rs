@@ -22,6 +22,7 @@ use super::config::LOG_CHUNK_BYTES;
 use super::membership::{self, MembershipError};
 use super::snapshot_policy::LogGrowth;
 use super::types::{self, Entry, EntryResult, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use super::workarounds::dropped_snapshot::no_snapshot;
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::term::{LeaderTerm, LeaderTermChange};
 use crate::state::applied::AppliedState;
@@ -349,6 +350,7 @@ async fn current_snapshot(store: &dyn Store) -> Result<Option<Snapshot>, io::Err
     }))
 }
 
+#[derive(Clone)]
 pub(crate) struct SnapshotBuilder {
     /// Dropped once the snapshot is written, because it keeps old copy-on-write pages in memory.
     image: Option<StateImage>,
@@ -362,16 +364,20 @@ impl SnapshotBuilder {
         self.applied.map(|last| Index(last.index))
     }
 
-    async fn write(&self, image: StateImage) -> io::Result<()> {
+    /// Writes the snapshot, unless that has been done.
+    pub(crate) async fn write(&mut self) -> Result<(), StoreError> {
+        let Some(image) = self.image.take() else {
+            return Ok(());
+        };
         let meta = quorate_store::SnapshotMeta {
             last: self.applied.as_ref().map(types::position),
             membership_position: self.membership.log_id().as_ref().map(types::position),
             membership: membership::encode(self.membership.membership()),
         };
-        let mut writer = self.store.create_snapshot(meta).await.map_err(io::Error::other)?;
+        let mut writer = self.store.create_snapshot(meta).await?;
         let records = Box::new(image.snapshot_records());
         drop(image);
-        writer.write_all(records).await.map_err(io::Error::other)?;
+        writer.write_all(records).await?;
         match writer.finish(None).await {
             Ok(written) => tracing::info!(
                 records = written.records,
@@ -384,7 +390,7 @@ impl SnapshotBuilder {
                     "discarded this replica's snapshot: a newer one arrived from the leader first"
                 );
             }
-            Err(error) => return Err(io::Error::other(error)),
+            Err(error) => return Err(error),
         }
         Ok(())
     }
@@ -394,8 +400,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Box<dyn SnapshotReader>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        if let Some(image) = self.image.take() {
-            self.write(image).await?;
+        match self.write().await {
+            Err(error) if error.is_snapshot_without_room() => {
+                tracing::warn!(
+                    "dropped a snapshot that does not fit on the disk; the log stays until one does"
+                );
+                return Ok(no_snapshot());
+            }
+            written => written.map_err(io::Error::other)?,
         }
         let newest = current_snapshot(&*self.store).await?;
         let newest = newest.ok_or_else(|| io::Error::other("the snapshot that was just taken is gone"))?;

@@ -42,6 +42,7 @@ fn from_id(id: Option<wire::SnapshotId>) -> Result<SnapshotId, Status> {
 fn to_status(error: StoreError) -> Status {
     let text = quorate_types::format_error_chain(&error);
     match error {
+        _ if error.is_snapshot_without_room() => Status::resource_exhausted(text),
         StoreError::Snapshot(_) => Status::aborted(text),
         StoreError::Fault(_)
         | StoreError::Closed
@@ -99,7 +100,7 @@ impl OutgoingSnapshot {
 
     /// Whether the receiver may have a part of the file, and neither side has rejected it.
     pub(crate) fn can_resume_after(&self, error: &Status) -> bool {
-        self.has_started && error.code() != Code::Aborted
+        self.has_started && !matches!(error.code(), Code::Aborted | Code::ResourceExhausted)
     }
 }
 

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, mpsc};
 
 use arc_swap::ArcSwapOption;
-use quorate_machine::{Command, RequestId};
 use tokio::sync::oneshot;
 
 use super::usage::Usage;
@@ -28,15 +27,6 @@ impl MemoryGauge {
 
     pub(crate) fn usage(&self) -> Option<Usage> {
         self.usage.load().as_deref().copied()
-    }
-
-    /// During the alarm, rejects a command that grows the state, unless it is a retry whose result is cached.
-    pub(crate) fn admit(&self, command: &Command, request: Option<RequestId>) -> Result<(), Unavailable> {
-        if !self.has_alarm() || !command.grows_state() {
-            return Ok(());
-        }
-        let cached = request.and_then(|id| self.state.get()?.image().cached_result(id.client, id.sequence));
-        cached.map(drop).ok_or(Unavailable::OUT_OF_MEMORY)
     }
 
     /// Waits for a whole defragmentation that starts after this call.

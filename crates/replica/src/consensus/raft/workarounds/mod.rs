@@ -7,6 +7,7 @@
 //! | A leader does not step down for a higher vote that names it | [`uncast_votes`] |
 //! | A new leader ignores where a voter's log ends, and bisects it | [`voter_log`] |
 //! | The log is purged by entry count only, and a peer that hangs prevents every purge | [`log_size`] |
+//! | A snapshot that fails stops Raft, even if the disk is only full | [`dropped_snapshot`] |
 //! | A proposer is not told when its entries are appended | [`submit`] |
 //! | A heartbeat's response waits whenever openraft waits for the disk | [`heartbeats`] |
 //! | The election timeout runs while a vote is synced | [`disk_waits`] |
@@ -24,6 +25,7 @@
 
 pub(crate) mod commit_term;
 pub(crate) mod disk_waits;
+pub(crate) mod dropped_snapshot;
 pub(crate) mod heartbeats;
 pub(crate) mod log_reads;
 pub(crate) mod log_size;
