@@ -1,8 +1,11 @@
-//! Every replica enforces the storage quota for etcd keys, and compaction frees the space.
+//! Every replica enforces the storage quota for etcd keys, and compaction frees the space. A defragmentation
+//! then frees it on disk.
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_api::etcdserverpb::{AlarmRequest, CompactionRequest, PutRequest, StatusRequest};
+use quorate_api::etcdserverpb::{
+    AlarmRequest, CompactionRequest, DefragmentRequest, PutRequest, StatusRequest,
+};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -83,4 +86,44 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
     write(&follower).await.unwrap();
     assert_eq!(quota_status(&follower).await.0, 0);
     cluster.assert_converged().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_defragmentation_returns_the_disk_space_of_compacted_history() {
+    let cluster = TestCluster::start(3).await;
+    let leader = cluster.leader().await;
+    let at_leader = channel(&leader.client_address());
+    let mut revision = 0;
+    for _ in 0..200 {
+        revision = write(&at_leader).await.unwrap();
+    }
+    let compaction = CompactionRequest {
+        revision,
+        physical: true,
+    };
+    KvClient::new(at_leader).compact(compaction).await.unwrap();
+    cluster.assert_converged().await;
+
+    for process in cluster.followers().await.into_iter().chain([leader]) {
+        let stored_bytes = || -> u64 {
+            let directories =
+                ["log", "snapshots"].map(|name| process.data_dir().join(name).read_dir().unwrap());
+            let files = directories.into_iter().flatten();
+            files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
+        };
+        assert!(stored_bytes() > 200 * VALUE_BYTES as u64);
+        let maintenance = MaintenanceClient::new(channel(&process.client_address()));
+        let defragment = async |_| maintenance.clone().defragment(DefragmentRequest {}).await;
+        for response in futures_util::future::join_all((0..50).map(defragment)).await {
+            response.unwrap();
+        }
+        assert!(stored_bytes() < 10 * VALUE_BYTES as u64, "{}", stored_bytes());
+        kill(process).await;
+        cluster.restart(process).await;
+    }
+    cluster.assert_converged().await;
+    assert_eq!(
+        write(&channel(&leader.client_address())).await.unwrap(),
+        revision + 1
+    );
 }

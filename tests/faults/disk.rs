@@ -1,83 +1,21 @@
-//! Disk faults. A replica with a full disk reports it and stops, the others continue, and it recovers once
-//! space is free. A leader that is killed while its disk hangs is replaced.
+//! A leader that is killed while its disk hangs is replaced.
 
 use std::fs;
 use std::time::Duration;
 
 use quorate_client::v1;
 use quorate_testkit::netns::NetnsConfig;
-use quorate_testkit::tmpfs::Tmpfs;
 use tokio::time::{sleep, timeout};
 
 use crate::Test;
 use crate::device::LoopDevice;
-use crate::support::{LONG_TIMEOUT, TestCluster, lan_config, with_cluster};
-
-pub(crate) const TESTS: &[Test] = &[
-    ("a_full_disk_stops_only_that_follower", full_disk_of_a_follower),
-    (
-        "a_full_disk_stops_a_leader_and_another_takes_over",
-        full_disk_of_the_leader,
-    ),
-];
+use crate::support::{LONG_TIMEOUT, with_cluster};
 
 /// These tests need file systems that can be frozen.
 pub(crate) const LOOP_DEVICE_TESTS: &[Test] = &[(
     "a_leader_that_is_killed_while_its_disk_hangs_is_replaced_before_the_timeout",
     killed_while_its_disk_hangs,
 )];
-
-/// Fills the disk of the host that `choose` returns. Its replica must stop, and later rejoin.
-fn full_disk(choose: impl Fn(&TestCluster, usize) -> usize + Sync) {
-    let disks = [(); 3].map(|()| Tmpfs::new(64).unwrap());
-    let config = (0..3).fold(lan_config(), |config, host| {
-        config.data_dir(host, disks[host].path().join("data"))
-    });
-    with_cluster(config, async |cluster| {
-        let leader = cluster.leader().await;
-        let full_host = choose(cluster, leader);
-        let load = cluster.start_workload().await;
-        load.progress(100, LONG_TIMEOUT).await.unwrap();
-        disks[full_host].fill().unwrap();
-        let code = cluster.processes()[full_host].exited(LONG_TIMEOUT).await.unwrap();
-        let log = cluster.processes()[full_host].log();
-        let last = log.lines().last().unwrap_or_default();
-        println!("last log line: {last}");
-        assert_eq!(code, Some(4), "expected exit code 4 (fatal fault); log: {last}");
-        assert!(
-            last.starts_with("quorate: ") && last.to_lowercase().contains("space"),
-            "{last}"
-        );
-        cluster.ready(&cluster.hosts_except(&[full_host])).await;
-        load.progress(200, LONG_TIMEOUT).await.unwrap();
-
-        // A restart on the full disk must fail cleanly.
-        cluster.processes()[full_host].start().unwrap();
-        let code = cluster.processes()[full_host].exited(LONG_TIMEOUT).await.unwrap();
-        let log = cluster.processes()[full_host].log();
-        let last = log.lines().last().unwrap_or_default();
-        println!("started again, last log line: {last}");
-        assert!(code == Some(1) || code == Some(4), "{code:?}: {last}");
-        assert!(
-            last.starts_with("quorate: ") && last.to_lowercase().contains("space"),
-            "{last}"
-        );
-
-        disks[full_host].free().unwrap();
-        cluster.processes()[full_host].start().unwrap();
-        cluster.leader().await;
-        load.progress(100, LONG_TIMEOUT).await.unwrap();
-        cluster.check_workload(load).await;
-    });
-}
-
-fn full_disk_of_a_follower() {
-    full_disk(|cluster, leader| cluster.hosts_except(&[leader])[0]);
-}
-
-fn full_disk_of_the_leader() {
-    full_disk(|_, leader| leader);
-}
 
 fn killed_while_its_disk_hangs() {
     let devices = [(); 3].map(|()| LoopDevice::new(64).unwrap());

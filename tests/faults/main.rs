@@ -8,6 +8,7 @@
 #[path = "../../crates/store/tests/support/device.rs"]
 mod device;
 mod disk;
+mod disk_space;
 mod huge_pages;
 mod liveness;
 mod partition;
@@ -15,6 +16,7 @@ mod proxy;
 mod stateful_set;
 mod support;
 mod virtual_ip;
+mod volumes;
 
 use std::process::ExitCode;
 
@@ -32,7 +34,7 @@ fn main() -> ExitCode {
         partition::TESTS,
         proxy::TESTS,
         liveness::TESTS,
-        disk::TESTS,
+        disk_space::TESTS,
         huge_pages::TESTS,
         stateful_set::TESTS,
         virtual_ip::TESTS,
@@ -40,7 +42,7 @@ fn main() -> ExitCode {
     .concat();
     let mut trials = trials(&netns_tests, "root, ip, iptables and nsenter", netns_skip_reason);
     trials.extend(self::trials(
-        disk::LOOP_DEVICE_TESTS,
+        &[disk::LOOP_DEVICE_TESTS, disk_space::LOOP_DEVICE_TESTS].concat(),
         "root, network namespaces, and ext4 on loop devices",
         loop_device_skip_reason,
     ));

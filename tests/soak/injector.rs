@@ -162,10 +162,7 @@ impl<'a> FaultInjector<'a> {
                     set_clock(file, &format!("{sign}{}", 1 + fault.parameter % CLOCK_JUMP_S_MAX))?;
                 }
             }
-            FaultKind::FullDisk => {
-                self.hosts_with_disk_fault.insert(host);
-                fill_disk(&self.devices.disks[host].path().join("filler"))?;
-            }
+            FaultKind::FullDisk => fill_disk(&self.devices.disks[host].path().join("filler"))?,
             FaultKind::DiskError => {
                 self.fail_disk(host, LoopDevice::cut_power, "Input/output error")
                     .await?
@@ -197,12 +194,6 @@ impl<'a> FaultInjector<'a> {
             if self.hosts_with_disk_fault.remove(&host) {
                 self.kill(host)?;
                 self.devices.disks[host].power_on();
-                match fs::remove_file(self.devices.disks[host].path().join("filler")) {
-                    Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                        return Err(setup_error(format!("cannot remove the filler file: {error}")));
-                    }
-                    Ok(()) | Err(_) => {}
-                }
             } else if let ProcessState::Exited(Some(code)) = process.state() {
                 let log = process.log();
                 let last = log.lines().last().unwrap_or_default();
@@ -210,6 +201,12 @@ impl<'a> FaultInjector<'a> {
                     "replica {} ended by itself with code {code}: {last}",
                     process.name()
                 ));
+            }
+            match fs::remove_file(self.devices.disks[host].path().join("filler")) {
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                    return Err(setup_error(format!("cannot remove the filler file: {error}")));
+                }
+                Ok(()) | Err(_) => {}
             }
             if process.state() != ProcessState::Running {
                 process.start()?;
