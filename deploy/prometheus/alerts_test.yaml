@@ -147,6 +147,44 @@ tests:
                 a (quorate ) rejects writes that add data. Delete data and compact, revoke leases, or raise the memory
                 limit.
 
+  # Replica a stays low on disk space, and b only while it writes a snapshot. Later the alarm is raised.
+  - interval: 15s
+    input_series:
+      - series: 'quorate_disk_free_bytes{job="quorate", instance="a"}'
+        values: 1048576x20
+      - series: 'quorate_disk_free_bytes{job="quorate", instance="b"}'
+        values: 9000000x10 1048576x2 9000000x6
+      - series: 'quorate_disk_needed_bytes{job="quorate", instance="a"}'
+        values: 2000000x20
+      - series: 'quorate_disk_needed_bytes{job="quorate", instance="b"}'
+        values: 2000000x20
+      - series: 'quorate_disk_alarm{job="quorate", instance="a"}'
+        values: 0x12 1x7
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QuorateDiskSpaceLow
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: quorate
+              instance: a
+            exp_annotations:
+              summary: A replica's volume is running out of space
+              description: a (quorate ) has 1MiB free. Free space there, grow the volume, or delete data and compact.
+      - eval_time: 3m
+        alertname: QuorateDiskAlarm
+      - eval_time: 5m
+        alertname: QuorateDiskAlarm
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              job: quorate
+            exp_annotations:
+              summary: No majority of the replicas has disk space, so new data is rejected
+              description: >-
+                quorate  rejects writes that add data. Free space on the replicas' volumes, grow them, or delete data
+                and compact.
+
   # One replica's certificate is overdue, and is renewed after ten minutes.
   - interval: 1m
     input_series:

@@ -282,6 +282,28 @@ groups:
             {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) rejects writes that add data. Delete data
             and compact, revoke leases, or raise the memory limit.
 
+      - alert: QuorateDiskSpaceLow
+        expr: quorate_disk_free_bytes < quorate_disk_needed_bytes
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica's volume is running out of space
+          description: >-
+            {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) has {{ $value | humanize1024 }}B free.
+            Free space there, grow the volume, or delete data and compact.
+
+      - alert: QuorateDiskAlarm
+        expr: max by (job, namespace) (quorate_disk_alarm) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No majority of the replicas has disk space, so new data is rejected
+          description: >-
+            {{ $labels.job }} {{ $labels.namespace }} rejects writes that add data. Free space on the replicas' volumes,
+            grow them, or delete data and compact.
+
       - alert: QuorateCertificateExpiring
         expr: quorate_certificates_expiring > 0
         for: 5m
