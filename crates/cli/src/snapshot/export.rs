@@ -9,8 +9,9 @@ use quorate_import::{ExportSummary, export, is_etcd_file};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
+use super::destination::{Destination, persist_failure};
 use super::source::BackupSource;
-use super::temporary::{TempFile, check_writable, io_failure};
+use super::temporary::{TempFile, io_failure};
 use super::view::format_size;
 use crate::exit::Failure;
 use crate::output::text::escape_control_chars;
@@ -49,18 +50,16 @@ struct ExportView {
 }
 
 pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
-    if arguments.file.as_os_str() == "-" {
+    let Destination::File(target) = Destination::of(&arguments.file, arguments.force)? else {
         return Err(Failure::Usage(
-            "the snapshot cannot go to standard output; name a file".to_owned(),
+            "the snapshot cannot go to standard output or a pipe; name a file".to_owned(),
         ));
-    }
-    check_writable(&arguments.file, arguments.force)?;
+    };
     let backup = read(arguments)?;
 
-    let temporary = TempFile::for_target(&arguments.file)?;
     let mut signals = Signals::new()?;
-    let failed = |error| io_failure("write", &temporary.path, &error);
-    let file = temporary.create().map_err(failed)?;
+    let failed = |error| io_failure("write", &arguments.file, &error);
+    let (temporary, file) = TempFile::create(&target).map_err(failed)?;
     let (image, (done, result)) = (backup.image().clone(), oneshot::channel());
     // Use a plain thread, because after a signal the runtime would wait for a blocking task to finish.
     std::thread::spawn(move || {
@@ -77,9 +76,8 @@ pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
         exported = result => exported.map_err(io::Error::other).flatten().map_err(failed)?,
         _ = signals.next() => return Err(Failure::Failed("interrupted; no file was created".to_owned())),
     };
-    // Check again, because the file may have been created during the export.
-    check_writable(&arguments.file, arguments.force)?;
-    temporary.persist(&arguments.file)?;
+    let persisted = temporary.persist(&target, arguments.force);
+    persisted.map_err(|error| persist_failure(&arguments.file, &error))?;
 
     let view = ExportView::of(arguments, &backup, &exported);
     for what in &view.not_exported {
@@ -96,9 +94,7 @@ fn read(arguments: &Export) -> Result<LoadedBackup, Failure> {
         return Err(Failure::Usage(format!("{name} is already a snapshot of etcd")));
     }
     if let Ok(backup) = source.path().canonicalize()
-        && [&arguments.file, &arguments.file.with_added_extension("tmp")]
-            .iter()
-            .any(|path| path.canonicalize().is_ok_and(|path| path == backup))
+        && arguments.file.canonicalize().is_ok_and(|file| file == backup)
     {
         return Err(Failure::Usage(format!(
             "the export would overwrite {name}; name another file"

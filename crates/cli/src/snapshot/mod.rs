@@ -1,5 +1,6 @@
 //! `quorate snapshot`: saves, inspects, restores and exports backups.
 
+mod destination;
 mod etcd;
 mod export;
 mod prefixes;
@@ -24,6 +25,7 @@ use crate::exit::Failure;
 use crate::output::{Format, Output, print_note};
 use crate::serve;
 use etcd::EtcdSnapshotView;
+use retention::Retention;
 use source::BackupSource;
 use view::{BackupView, RestoredView, format_size};
 
@@ -38,8 +40,8 @@ pub(crate) struct Arguments {
 enum Command {
     /// Save a backup of a running cluster, with every write acknowledged so far
     #[command(after_help = "\
-The backup is written to FILE.tmp, read back and verified, and then renamed. A backup that goes to standard
-output is not verified: run `quorate snapshot inspect` on the stored copy.
+The backup is written to a temporary file, read back and verified, and then renamed. A backup that goes to a pipe
+or to standard output is not verified: run `quorate snapshot inspect` on the stored copy.
 
 Examples:
   quorate snapshot save /backup/monday.snap --seeds 10.0.0.1:2379
@@ -79,13 +81,13 @@ Example:
 
 #[derive(Debug, clap::Args)]
 struct Save {
-    /// The file to create, or - for standard output
+    /// The file to create, a pipe, or - for standard output
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
-    /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files
+    /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files. The volume must hold one more
     #[arg(long, value_name = "COUNT", conflicts_with = "force")]
     keep: Option<NonZeroUsize>,
     /// With --keep, name the files TEXT-TIME.snap. Clusters that share a directory need different prefixes
@@ -215,7 +217,12 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::Save(save) => match save.keep {
             Some(keep) => {
-                save::run_in_directory(&save.file, &save.prefix, keep.get(), &save.connection).await
+                let retention = Retention {
+                    directory: &save.file,
+                    prefix: &save.prefix,
+                    keep: keep.get(),
+                };
+                save::run_in_directory(&retention, &save.connection).await
             }
             None => save::run(&save.file, save.force, &save.connection).await,
         },

@@ -1,9 +1,13 @@
 //! Implements `quorate snapshot save --keep`: names backups by their time, and deletes the oldest.
+//!
+//! A backup is deleted only if `keep` later ones exist, so saves that run together never delete each other's
+//! last one. Names in the future are neither counted nor deleted: after a wrong clock they would displace new backups.
 
-use std::fs;
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 
+use super::temporary::{ABANDONED_AFTER, remove_abandoned};
 use crate::output::print_note;
 use crate::output::time::format_utc;
 
@@ -21,33 +25,70 @@ pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn file_name(prefix: &str, unix_ms: u64) -> String {
-    let time = format_utc(unix_ms).replace(['-', ':'], "").replace(' ', "T");
-    format!("{prefix}-{time}.snap")
+/// The backups in a directory that have one prefix.
+pub(super) struct Retention<'a> {
+    pub(super) directory: &'a Path,
+    pub(super) prefix: &'a str,
+    pub(super) keep: usize,
 }
 
-/// Keeps the new backup `saved` and the newest others, `keep` in total, and deletes the rest. Also deletes
-/// unfinished `.tmp` backups that are older than `saved`.
-pub(super) fn prune(directory: &Path, prefix: &str, saved: &str, keep: usize) -> io::Result<()> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        names.extend(entry?.file_name().into_string().ok());
+impl Retention<'_> {
+    pub(super) fn path_at(&self, time: SystemTime) -> PathBuf {
+        self.directory.join(self.name_at(time))
     }
-    names.sort();
-    let is_backup = |name: &str| name.strip_prefix(prefix).is_some_and(fits_pattern);
-    let others = names
-        .iter()
-        .rev()
-        .filter(|name| is_backup(name) && *name != saved);
-    let unfinished = names.iter().filter(|name| {
-        name.strip_suffix(".tmp")
-            .is_some_and(|name| is_backup(name) && name < saved)
-    });
-    for name in others.skip(keep.saturating_sub(1)).chain(unfinished) {
-        fs::remove_file(directory.join(name))?;
-        print_note(&format!("deleted {name}"));
+
+    fn name_at(&self, time: SystemTime) -> String {
+        let unix = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
+        let time = format_utc(unix.as_secs() * 1000);
+        let time = time.replace(['-', ':'], "").replace(' ', "T");
+        format!("{}-{time}.snap", self.prefix)
     }
-    Ok(())
+
+    fn is_backup(&self, name: &str) -> bool {
+        name.strip_prefix(self.prefix).is_some_and(fits_pattern)
+    }
+
+    /// The sorted names of the files that end with a backup's name, up to `time`, and `suffix`.
+    fn list(&self, time: SystemTime, suffix: &str) -> io::Result<Vec<String>> {
+        let (last, mut names) = (self.name_at(time), Vec::new());
+        for entry in fs::read_dir(self.directory)? {
+            names.extend(entry?.file_name().into_string().ok());
+        }
+        names.retain(|name| {
+            let backup = name.strip_suffix(suffix);
+            backup.is_some_and(|backup| self.is_backup(backup) && *backup <= *last)
+        });
+        names.sort();
+        Ok(names)
+    }
+
+    /// Deletes all but the newest `keep` backups up to `time`, and what killed saves have left.
+    pub(super) fn prune(&self, time: SystemTime) -> io::Result<()> {
+        remove_abandoned(self.directory, |target| self.is_backup(target));
+        // Releases up to 0.8.0 write to NAME.tmp.
+        let unfinished = self.list(time - ABANDONED_AFTER, ".tmp")?;
+        let backups = self.list(time, "")?;
+        let beyond_count = &backups[..backups.len().saturating_sub(self.keep)];
+        for name in beyond_count.iter().chain(&unfinished) {
+            match fs::remove_file(self.directory.join(name)) {
+                Ok(()) => print_note(&format!("deleted {name}")),
+                // Another save was faster.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// What to do if another backup does not fit.
+    pub(super) fn advice_when_full(&self, time: SystemTime) -> String {
+        match self.list(time, "").map_or(0, |backups| backups.len()) {
+            0 | 1 => "enlarge the volume, or free space on it".to_owned(),
+            held => format!(
+                "a new backup must fit beside the kept ones, so lower --keep below {held}, or enlarge the volume"
+            ),
+        }
+    }
 }
 
 fn fits_pattern(name: &str) -> bool {
@@ -60,27 +101,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prune_keeps_the_newest_backups_the_one_just_saved_and_unrelated_files() {
-        let day = |day: u64| file_name("quorate", day * 86_400_000);
-        assert_eq!(day(1), "quorate-19700102T000000Z.snap");
-        for (saved, keep, want) in [
+    fn prune_keeps_the_newest_backups_later_ones_and_unrelated_files() {
+        let time = |day: u64| UNIX_EPOCH + Duration::from_secs(day * 86_400);
+        for (now, keep, want) in [
             (4, 2, vec![3, 4]),
             (4, 9, vec![1, 2, 3, 4]),
-            (1, 2, vec![1, 4]),
-            (2, 1, vec![2]),
+            (1, 2, vec![1, 2, 3, 4]),
+            (3, 1, vec![3, 4]),
         ] {
             let directory = tempfile::tempdir().unwrap();
+            let retention = Retention {
+                directory: directory.path(),
+                prefix: "quorate",
+                keep,
+            };
+            let day = |day| retention.name_at(time(day));
+            assert_eq!(day(1), "quorate-19700102T000000Z.snap");
             let others = [
                 "etcd.db".to_owned(),
                 "quorate-monday.snap".to_owned(),
-                file_name("other", 0),
-                file_name("quorate-other", 0),
-                day(5) + ".tmp",
+                day(0).replace("quorate", "other"),
+                day(0).replace("quorate", "quorate-other"),
+                day(now) + ".tmp",
             ];
             for name in (1..=4).map(day).chain(others.clone()).chain([day(0) + ".tmp"]) {
                 fs::write(directory.path().join(name), "").unwrap();
             }
-            prune(directory.path(), "quorate", &day(saved), keep).unwrap();
+            retention.prune(time(now)).unwrap();
             let entries = fs::read_dir(directory.path()).unwrap();
             let mut remaining: Vec<_> = entries
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -88,7 +135,7 @@ mod tests {
             let mut want: Vec<_> = want.into_iter().map(day).chain(others).collect();
             remaining.sort();
             want.sort();
-            assert_eq!(remaining, want, "saved {saved}, keep {keep}");
+            assert_eq!(remaining, want, "day {now}, keep {keep}");
         }
     }
 }

@@ -1,93 +1,146 @@
 //! `quorate snapshot save`: saves a backup from the leader. A file is either complete and durable, or absent.
 
-use std::io::{self, IsTerminal, Write};
+use std::fs::File;
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use quorate::backup::{BackupContents, LoadedBackup};
-use quorate_client::{Client, SnapshotDownload, v1};
+use quorate_client::{SnapshotDownload, v1};
 use quorate_types::format_error_chain;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::retention;
-use super::temporary::{TempFile, check_writable, io_failure};
+use super::destination::{Destination, persist_failure};
+use super::retention::Retention;
+use super::temporary::{TempFile, io_failure};
 use super::view::{BackupView, format_size};
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::print_note;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const NAME_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Each second has one name, so this allows for a hundred saves at once.
+const NAME_WAIT_MAX: Duration = Duration::from_secs(100);
 
 pub(super) async fn run(path: &Path, force: bool, connection: &ConnectionFlags) -> Result<(), Failure> {
-    if path.as_os_str() == "-" {
-        if io::stdout().is_terminal() {
+    let target = match Destination::of(path, force)? {
+        Destination::File(target) => target,
+        Destination::Stdout if io::stdout().is_terminal() => {
             return Err(Failure::Usage(
                 "standard output is a terminal; redirect it, or name a file".to_owned(),
             ));
         }
-        return connection.run(async |client, _| stream(client).await).await;
-    }
-    check_writable(path, force)?;
-    let client = connection.client()?;
-    let saved = save(&client, path, force).await;
-    client.close().await;
-    let view = BackupView::of(path, &saved?);
+        Destination::Stdout => return stream(&mut io::stdout(), "standard output", connection).await,
+        Destination::Pipe => {
+            let pipe = File::options().write(true).open(path);
+            let mut pipe = pipe.map_err(|error| io_failure("open", path, &error))?;
+            return stream(&mut pipe, &path.display().to_string(), connection).await;
+        }
+    };
+    let save = async |download: &mut SnapshotDownload| {
+        let (temporary, backup) =
+            receive_verified(download, &target, |error| io_failure("write", path, &error)).await?;
+        let persisted = temporary.persist(&target, force);
+        persisted.map_err(|error| persist_failure(path, &error))?;
+        Ok(BackupView::of(path, &backup))
+    };
+    let view = with_download(connection, save).await?;
     connection.output().print(&view, || view.show())
 }
 
-/// Saves a backup named after the current time. Old backups are deleted only after the new one is verified.
+/// Saves a backup named after the current time. One of the kept backups is deleted only after the new one is verified.
 pub(super) async fn run_in_directory(
-    directory: &Path,
-    prefix: &str,
-    keep: usize,
+    retention: &Retention<'_>,
     connection: &ConnectionFlags,
 ) -> Result<(), Failure> {
+    let (directory, name) = (retention.directory, retention.directory.display());
     if !directory.is_dir() {
-        let name = directory.display();
         return Err(Failure::Usage(format!(
             "{name} is not a directory; with --keep, name an existing one"
         )));
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let name = retention::file_name(prefix, now.as_secs() * 1000);
-    run(&directory.join(&name), false, connection).await?;
-    retention::prune(directory, prefix, &name, keep)
-        .map_err(|error| io_failure("delete old backups in", directory, &error))
+    let save = async |download: &mut SnapshotDownload| {
+        let began = SystemTime::now();
+        // An old backup that cannot be deleted must not prevent a new one. The second pruning reports it.
+        let _ = retention.prune(began);
+        let failed = |error: io::Error| match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Failure::Failed(format!(
+                "cannot write a backup in {name}: {error}; {}",
+                retention.advice_when_full(began)
+            )),
+            _ => io_failure("write a backup in", directory, &error),
+        };
+        let (temporary, backup) = receive_verified(download, &retention.path_at(began), failed).await?;
+        let time = persist_under_free_name(&temporary, retention).await;
+        let time = time.map_err(failed)?;
+        Ok((time, BackupView::of(&retention.path_at(time), &backup)))
+    };
+    let (time, view) = with_download(connection, save).await?;
+    connection.output().print(&view, || view.show())?;
+    let pruned = retention.prune(time);
+    pruned.map_err(|error| io_failure("delete old backups in", directory, &error))
 }
 
-async fn save(client: &Client, path: &Path, force: bool) -> Result<LoadedBackup, Failure> {
-    // Connect first, so that no file is touched if the cluster is unreachable.
-    let mut download = client.snapshots().save().await?;
-    let temporary = TempFile::for_target(path)?;
-    let failed = |error| io_failure("write", &temporary.path, &error);
-    let mut file = temporary.create().map_err(failed)?;
-    let written = receive(&mut download, &mut file, failed).await?;
+/// Waits for a second whose name no other save has taken, and returns that time.
+async fn persist_under_free_name(temporary: &TempFile, retention: &Retention<'_>) -> io::Result<SystemTime> {
+    let deadline = Instant::now() + NAME_WAIT_MAX;
+    loop {
+        let now = SystemTime::now();
+        match temporary.persist(&retention.path_at(now), false) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists && Instant::now() < deadline => {
+                sleep(NAME_RETRY_INTERVAL).await;
+            }
+            persisted => return persisted.map(|()| now),
+        }
+    }
+}
+
+/// Connects before it calls `work`, so that no file is touched if the cluster is unreachable.
+async fn with_download<T>(
+    connection: &ConnectionFlags,
+    work: impl AsyncFnOnce(&mut SnapshotDownload) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let client = connection.client()?;
+    let result = async { work(&mut client.snapshots().save().await?).await }.await;
+    client.close().await;
+    result
+}
+
+/// Writes the backup to a temporary file next to `target`, and reads it back.
+async fn receive_verified(
+    download: &mut SnapshotDownload,
+    target: &Path,
+    failed: impl Fn(io::Error) -> Failure,
+) -> Result<(TempFile, LoadedBackup), Failure> {
+    let (temporary, mut file) = TempFile::create(target).map_err(&failed)?;
+    let written = receive(download, &mut file, &failed).await?;
     file.sync_all().map_err(failed)?;
     let backup =
-        LoadedBackup::read(&temporary.path).map_err(|error| Failure::Failed(format_error_chain(&error)))?;
+        LoadedBackup::read(temporary.path()).map_err(|error| Failure::Failed(format_error_chain(&error)))?;
     let contents = backup.contents();
     if !matches_summary(contents, download.summary()) || contents.bytes != written {
         return Err(Failure::Failed(
             "the received backup does not match the leader's summary; run the command again".to_owned(),
         ));
     }
-    check_writable(path, force)?;
-    temporary.persist(path)?;
-    Ok(backup)
+    Ok((temporary, backup))
 }
 
 /// Streams the backup without a temporary copy, so that this works in a pod with little memory and no writable directory.
-async fn stream(client: &Client) -> Result<(), Failure> {
-    let mut download = client.snapshots().save().await?;
+async fn stream(output: &mut impl Write, name: &str, connection: &ConnectionFlags) -> Result<(), Failure> {
     // Unlike for other commands, a closed pipe is an error: the backup is incomplete.
-    let failed = |error| Failure::Failed(format!("cannot write the backup to standard output: {error}"));
-    let written = receive(&mut download, &mut io::stdout(), failed).await?;
-    print_note(&format!(
-        "saved {} at catalog revision {}",
-        format_size(written),
-        download.summary().revision
-    ));
-    Ok(())
+    let failed = |error| Failure::Failed(format!("cannot write the backup to {name}: {error}"));
+    let send = async |download: &mut SnapshotDownload| {
+        let written = receive(download, output, failed).await?;
+        print_note(&format!(
+            "saved {} at catalog revision {}",
+            format_size(written),
+            download.summary().revision
+        ));
+        Ok(())
+    };
+    with_download(connection, send).await
 }
 
 /// Writes the backup to `output`, and returns its size.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod auth;
+mod backup_files;
 mod bench;
 mod catalog;
 mod dev;

@@ -28,7 +28,6 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let page = cluster.succeeds(&["snapshot", "save", text(&good), "--force"]);
     assert!(page.contains("checksums") && page.contains("valid"), "{page}");
     fs::create_dir(path_of("directory")).unwrap();
-    fs::create_dir(path_of("blocked.tmp")).unwrap();
     let before = file_names(scratch.path());
     let cases = [
         (
@@ -38,7 +37,6 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
         ),
         ("a directory", "directory", "is not a file name"),
         ("no such directory", "none/file", "cannot write"),
-        ("the .tmp path is taken", "blocked", "cannot write"),
     ];
     for (case, name, want) in cases {
         let line = cluster.fails(&["snapshot", "save", text(&path_of(name))]);
@@ -340,10 +338,7 @@ fn assert_private(path: &Path) {
 async fn backups_and_data_directories_are_accessible_only_to_their_owner() {
     let cluster = TestCluster::start(1).await;
     let directory = tempfile::tempdir().unwrap();
-    let [backup, leftover, restored] =
-        ["b.snap", "b.snap.tmp", "restored"].map(|name| directory.path().join(name));
-    fs::write(&leftover, "left by an interrupted run").unwrap();
-    fs::set_permissions(&leftover, fs::Permissions::from_mode(0o644)).unwrap();
+    let [backup, restored] = ["b.snap", "restored"].map(|name| directory.path().join(name));
     cluster.succeeds(&["snapshot", "save", text(&backup)]);
     let output = run_quorate(&restore(text(&backup), text(&restored), "a", REPLICAS));
     assert_eq!(output.code, Some(0), "{output:?}");

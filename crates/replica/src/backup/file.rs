@@ -129,8 +129,10 @@ fn open(path: &Path) -> Result<(BackupHeader, SnapshotFile), BackupError> {
         path: path.to_owned(),
         what,
     };
-    if fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() == 0) {
-        return Err(not_a_backup("it is empty"));
+    match fs::metadata(path) {
+        Ok(found) if !found.is_file() => return Err(not_a_backup("it is not a regular file")),
+        Ok(found) if found.len() == 0 => return Err(not_a_backup("it is empty")),
+        _ => {}
     }
     let failed = |cause| BackupError::File {
         path: path.to_owned(),
