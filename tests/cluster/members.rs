@@ -183,6 +183,16 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
     load.progress(100, LONG_TIMEOUT).await.unwrap();
     cluster.add().unwrap();
     let old = cluster.followers().await[0].name().to_owned();
+    expect_success(&cluster, &["member", "add", "d"]).await;
+    let (before, other) = (members(&cluster).await, if old == "a" { "b" } else { "a" });
+    expect_failure(
+        &cluster,
+        &["member", "replace", "d", &old],
+        "name the voter first",
+    )
+    .await;
+    expect_failure(&cluster, &["member", "replace", &old, other], "already a voter").await;
+    assert_eq!(members(&cluster).await, before);
     expect_success(&cluster, &["member", "replace", &old, "d"]).await;
     let (voters, learners) = members(&cluster).await;
     assert!(

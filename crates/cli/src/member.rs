@@ -124,7 +124,7 @@ async fn execute(client: &Client, command: Command, deadline: Instant) -> Result
         }
         Command::Replace { old, new } => {
             let list = wait_until_caught_up(client, std::slice::from_ref(&new), deadline).await?;
-            let (old, new) = (list.resolve_id(&old)?, list.resolve_id(&new)?);
+            let (old, new) = list.resolve_replacement(&old, &new)?;
             // Force the change: a replacement keeps the voter count, so an even count need not be rejected.
             change_members(client, vec![new], vec![old], true).await
         }

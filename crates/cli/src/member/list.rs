@@ -121,9 +121,13 @@ impl MemberList {
             .collect()
     }
 
-    pub(super) fn resolve_id(&self, name_or_id: &str) -> Result<u64, Failure> {
+    fn resolve_id(&self, name_or_id: &str) -> Result<u64, Failure> {
+        self.resolve(name_or_id).map(|member| member.node_id)
+    }
+
+    fn resolve(&self, name_or_id: &str) -> Result<&Member, Failure> {
         match self.find(name_or_id)[..] {
-            [member] => Ok(member.node_id),
+            [member] => Ok(member),
             [] => {
                 let known: Vec<String> = self
                     .0
@@ -141,6 +145,28 @@ impl MemberList {
 
     pub(super) fn resolve_ids(&self, names: &[String]) -> Result<Vec<u64>, Failure> {
         names.iter().map(|name| self.resolve_id(name)).collect()
+    }
+
+    /// The node ids of the voter `old` and of its replacement `new`. A removal is permanent, so other roles are rejected.
+    pub(super) fn resolve_replacement(&self, old: &str, new: &str) -> Result<(u64, u64), Failure> {
+        let (leaving, staying) = (self.resolve(old)?, self.resolve(new)?);
+        // A replacement that was interrupted after the promotion has left one voter too many.
+        let voters = self.0.iter().filter(|member| member.voter).count();
+        let is_half_done = voters.is_multiple_of(2) && staying.connected;
+        let why = match (leaving.voter, staying.voter) {
+            _ if leaving == staying => format!("{old} cannot replace itself"),
+            (false, true) => format!(
+                "{old} is a learner and {new} is a voter; name the voter first: quorate member replace {new} {old}"
+            ),
+            (false, false) => {
+                format!("{old} is not a voter; to remove a learner, use `quorate member remove`")
+            }
+            (true, true) if !is_half_done => format!(
+                "{new} is already a voter, so it cannot replace {old}; name a learner, or use `quorate member remove`"
+            ),
+            (true, _) => return Ok((leaving.node_id, staying.node_id)),
+        };
+        Err(Failure::Usage(why))
     }
 
     /// Why one of `names` cannot be promoted yet, or `None` if all can.
@@ -265,6 +291,29 @@ mod tests {
                 (got, _) => panic!("{text}: {got:?}"),
             }
         }
+    }
+
+    #[test]
+    fn a_replacement_needs_a_voter_and_a_learner_unless_it_is_half_done() {
+        let mut list = MemberList::of(1, &status());
+        let rejection = |list: &MemberList, old, new| match list.resolve_replacement(old, new) {
+            Err(Failure::Usage(line)) => line,
+            other => panic!("{old} {new}: {other:?}"),
+        };
+        assert_eq!(list.resolve_replacement("3", "d"), Ok((3, 41)));
+        for (old, new, want) in [
+            ("d", "3", "quorate member replace 3 d"),
+            ("d", "e", "d is not a voter"),
+            ("3", "b", "b is already a voter"),
+            ("b", "2", "b cannot replace itself"),
+            ("x", "d", "no member has this name"),
+        ] {
+            assert!(rejection(&list, old, new).contains(want), "{old} {new}");
+        }
+        let promoted = list.0.iter_mut().find(|member| member.name == "d");
+        promoted.unwrap().voter = true;
+        assert_eq!(list.resolve_replacement("3", "d"), Ok((3, 41)));
+        assert!(rejection(&list, "d", "3").contains("3 is already a voter"));
     }
 
     #[test]
