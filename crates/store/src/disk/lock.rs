@@ -75,6 +75,14 @@ impl fmt::Debug for DirectoryLock {
 
 impl DirectoryLock {
     pub(super) fn acquire(root: &Path) -> Result<Self, OpenError> {
+        let lock = Self::acquire_anonymously(root)?;
+        let record_holder = |file: &File| file.set_len(0).and_then(|()| write_pid(file));
+        record_holder(&lock.state().file).map_err(|error| OpenError::io("locking", root, error))?;
+        Ok(lock)
+    }
+
+    /// Leaves the contents of the lock file as they are.
+    pub(super) fn acquire_anonymously(root: &Path) -> Result<Self, OpenError> {
         // `flock` has no timeout, so poll.
         Self::acquire_with_retry(root, || std::thread::sleep(LOCK_RETRY_INTERVAL))
     }
@@ -97,13 +105,11 @@ impl DirectoryLock {
             }
             let holder = holder_pid(&file);
             if !holder.is_some_and(has_exited) || began.elapsed() > DEAD_HOLDER_TIMEOUT {
-                let path = root.to_owned();
-                return Err(OpenError::Locked { path, pid: holder });
+                let (path, pid) = (root.to_owned(), holder.filter(|holder| !has_exited(*holder)));
+                return Err(OpenError::Locked { path, pid });
             }
             pause();
         }
-        file.set_len(0).map_err(io_error)?;
-        write_pid(&file).map_err(io_error)?;
         Ok(Self {
             path,
             own_files: OnceLock::new(),

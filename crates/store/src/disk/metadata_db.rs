@@ -22,9 +22,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
-use std::{io, thread};
+use std::{env, io, thread};
 
 use bytes::{BufMut, Bytes};
+use tempfile::TempDir;
 
 use super::directory::sync_directory;
 use super::permissions;
@@ -90,6 +91,10 @@ impl DurableSled {
             .flush_every_ms(Some(CLEANING_INTERVAL_MS));
         // A damaged sled may panic instead of returning an error.
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
+        // sled creates files only while it opens.
+        for file in fs::read_dir(path).into_iter().flatten().flatten() {
+            permissions::inherit_owner(&file.path());
+        }
         let sled = match opened {
             Ok(Ok(sled)) => sled,
             Ok(Err(sled::Error::Io(error))) if error.kind() != io::ErrorKind::Other => {
@@ -112,6 +117,18 @@ impl DurableSled {
         Ok(sled)
     }
 
+    /// Reads the database in `path` from a temporary copy, because sled writes while it opens. The copy is
+    /// beside the database if the temporary directory cannot be written, as in a pod.
+    pub(super) fn load_copy(path: &Path) -> Result<StoredMetadata, MetadataError> {
+        if !path.exists() {
+            return Ok(StoredMetadata::default());
+        }
+        let copy = copy_into(path, &env::temp_dir())
+            .or_else(|_| copy_into(path, path.parent().unwrap_or(Path::new("."))))
+            .map_err(MetadataError::Io)?;
+        Self::open(copy.path())?.load()
+    }
+
     pub(super) fn write(&self, batch: sled::Batch) -> io::Result<()> {
         self.sled().apply_batch(batch)?;
         self.flush()?;
@@ -122,7 +139,7 @@ impl DurableSled {
     /// (`exit_reservation` in sled 0.34.7's `pagecache/logger.rs`). Any later write notices the failure and
     /// wakes the waiters, so this periodically removes a key that does not exist.
     fn flush(&self) -> io::Result<()> {
-        let flushed = with_periodic_wake(
+        with_periodic_wake(
             WAKE_INTERVAL,
             || self.sled().flush(),
             || {
@@ -131,7 +148,6 @@ impl DurableSled {
                 let _ = self.sled().compare_and_swap(UNUSED_KEY, nothing, nothing);
             },
         )?;
-        flushed?;
         Ok(())
     }
 
@@ -182,6 +198,27 @@ impl DurableSled {
     }
 }
 
+/// Copies `database` to a new directory in `parent`.
+fn copy_into(database: &Path, parent: &Path) -> io::Result<TempDir> {
+    let copy = TempDir::with_prefix_in("facts.sled.copy-", parent)?;
+    copy_entries(database, copy.path())?;
+    Ok(copy)
+}
+
+fn copy_entries(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let copy = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            permissions::create_directory(&copy)?;
+            copy_entries(&entry.path(), &copy)?;
+        } else {
+            permissions::copy_file(&entry.path(), &copy)?;
+        }
+    }
+    Ok(())
+}
+
 /// sled writes a checkpoint under a temporary name while it opens. After a kill at that moment, it would take the
 /// file for its newest checkpoint, and fail to open. A complete one stays, because sled may have used it since.
 fn remove_unfinished_checkpoints(directory: &Path) -> io::Result<()> {
@@ -206,23 +243,20 @@ fn remove_unfinished_checkpoints(directory: &Path) -> io::Result<()> {
 }
 
 /// Runs `wait` on this thread. Until it returns, calls `wake` on another thread after each `interval`.
-fn with_periodic_wake<T>(
-    interval: Duration,
-    wait: impl FnOnce() -> T,
-    wake: impl Fn() + Send,
-) -> io::Result<T> {
+fn with_periodic_wake<T>(interval: Duration, wait: impl FnOnce() -> T, wake: impl Fn() + Send) -> T {
     thread::scope(|scope| {
         let (waiting, ended) = mpsc::channel::<()>();
-        thread::Builder::new()
+        // Only a failing disk needs the thread, so a process that cannot start one goes on without it.
+        let _ = thread::Builder::new()
             .name("quorate-waker".to_owned())
             .spawn_scoped(scope, move || {
                 while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                     wake();
                 }
-            })?;
+            });
         let result = wait();
         drop(waiting);
-        Ok(result)
+        result
     })
 }
 
@@ -403,15 +437,9 @@ mod tests {
         let (sender, receiver) = mpsc::channel();
         let wait = || receiver.iter().take(3).count();
         let wake = move || sender.send(()).unwrap_or(());
-        assert_eq!(
-            with_periodic_wake(Duration::from_millis(1), wait, wake).unwrap(),
-            3
-        );
+        assert_eq!(with_periodic_wake(Duration::from_millis(1), wait, wake), 3);
         let never = || panic!("the wait had already ended");
-        assert_eq!(
-            with_periodic_wake(Duration::from_secs(600), || 7, never).unwrap(),
-            7
-        );
+        assert_eq!(with_periodic_wake(Duration::from_secs(600), || 7, never), 7);
     }
 
     #[test]

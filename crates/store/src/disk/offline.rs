@@ -1,8 +1,7 @@
 //! Inspects a data directory on which no replica is running, and prepares its replacement.
 
-use std::fs::{self, File};
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use quorate_host::entropy;
 use quorate_types::Incarnation;
@@ -10,9 +9,10 @@ use quorate_types::Incarnation;
 use super::directory::{DirectoryPaths, sync_directory};
 use super::lock::DirectoryLock;
 use super::misplaced;
-use super::open::{CheckedDirectory, check_directory, surviving_metadata};
+use super::open::{Access, CheckedDirectory, check_directory, surviving_metadata};
 use super::options::DiskOptions;
-use super::replacement::prepare_directory;
+use super::permissions;
+use super::replacement::prepare_for_reading;
 use super::salvage::{Salvage, SalvageReport};
 use super::staging::NewDirectory;
 use crate::error::OpenError;
@@ -65,14 +65,14 @@ impl OfflineDirectory {
                 },
             });
         }
-        let (directory, lock) = prepare_directory(root)?;
+        let (directory, lock) = prepare_for_reading(root)?;
         let CheckedDirectory {
             identity_file,
             log,
             snapshots,
             memberships,
             ..
-        } = check_directory(&directory, DiskOptions::default())?;
+        } = check_directory(&directory, DiskOptions::default(), Access::Read)?;
         let identity_file = identity_file.unwrap_or_default();
         let contents = DirectoryContents {
             identity: identity_file.identity,
@@ -96,7 +96,7 @@ impl OfflineDirectory {
             Err(error) if error.is_damage() => error,
             opened => return opened,
         };
-        let (directory, lock) = prepare_directory(root)?;
+        let (directory, lock) = prepare_for_reading(root)?;
         let stored = surviving_metadata(&directory)?;
         let salvage = Salvage::read(&directory, &error)?;
         let (Some(file), Some(_)) = (stored.identity, salvage.log.last) else {
@@ -187,6 +187,5 @@ fn copy_all(
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::copy(from, to)?;
-    File::open(to)?.sync_all()
+    permissions::copy_file(from, to)?.sync_all()
 }

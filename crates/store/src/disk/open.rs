@@ -41,8 +41,15 @@ pub(super) struct OpenedDirectory {
     pub(super) probe_times: Vec<Duration>,
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 enum OpenedMetadata {
-    Opened(DurableSled, Box<StoredMetadata>),
+    /// The database is open only for [`Access::Write`].
+    Opened(Option<DurableSled>, Box<StoredMetadata>),
     Damaged(String),
 }
 
@@ -53,18 +60,20 @@ pub(super) struct CheckedDirectory {
     pub(super) log: LogScan,
     pub(super) snapshots: SnapshotScan,
     pub(super) memberships: Vec<MembershipRecord>,
-    sled: Result<DurableSled, String>,
+    /// The error describes the damage.
+    sled: Result<Option<DurableSled>, String>,
 }
 
 pub(super) fn check_directory(
     directory: &DirectoryPaths,
     options: DiskOptions,
+    access: Access,
 ) -> Result<CheckedDirectory, OpenError> {
     let file = match directory.read_identity() {
         Err(error) if !error.is_damage() => return Err(error),
         read => read,
     };
-    let (sled, mut stored) = match open_metadata(directory)? {
+    let (sled, mut stored) = match open_metadata(directory, access)? {
         OpenedMetadata::Opened(sled, stored) => (Ok(sled), *stored),
         OpenedMetadata::Damaged(why) => (Err(why), StoredMetadata::default()),
     };
@@ -112,7 +121,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
         snapshots,
         memberships,
         sled,
-    } = check_directory(&directory, options)?;
+    } = check_directory(&directory, options, Access::Write)?;
 
     if any_user_can_enter(root) && any_user_can_enter(&directory.log) {
         tracing::warn!(path = %root.display(), "other users can read the data directory; restrict it with chmod 700");
@@ -137,7 +146,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     let io_error = |error| OpenError::io("cleaning up", &directory.snapshots, error);
     let files = SnapshotFiles::from_scan(directory.snapshots.clone(), &snapshots).map_err(io_error)?;
     let sled = match sled {
-        Ok(sled) => sled,
+        Ok(sled) => sled.expect("it was opened for writing"),
         Err(why) => rebuild_metadata(&directory, &why)?,
     };
 
@@ -201,7 +210,7 @@ pub(super) fn surviving_metadata(directory: &DirectoryPaths) -> Result<StoredMet
         Err(error) if error.is_damage() => None,
         read => read?,
     };
-    let mut stored = match open_metadata(directory)? {
+    let mut stored = match open_metadata(directory, Access::Read)? {
         OpenedMetadata::Opened(_, stored) => *stored,
         OpenedMetadata::Damaged(_) => StoredMetadata::default(),
     };
@@ -209,13 +218,15 @@ pub(super) fn surviving_metadata(directory: &DirectoryPaths) -> Result<StoredMet
     Ok(stored)
 }
 
-fn open_metadata(directory: &DirectoryPaths) -> Result<OpenedMetadata, OpenError> {
-    let opened = DurableSled::open(&directory.metadata).and_then(|sled| {
-        let stored = sled.load()?;
-        Ok(OpenedMetadata::Opened(sled, Box::new(stored)))
-    });
+fn open_metadata(directory: &DirectoryPaths, access: Access) -> Result<OpenedMetadata, OpenError> {
+    let opened = match access {
+        Access::Read => DurableSled::load_copy(&directory.metadata).map(|stored| (stored, None)),
+        Access::Write => {
+            DurableSled::open(&directory.metadata).and_then(|sled| Ok((sled.load()?, Some(sled))))
+        }
+    };
     match opened {
-        Ok(metadata) => Ok(metadata),
+        Ok((stored, sled)) => Ok(OpenedMetadata::Opened(sled, Box::new(stored))),
         Err(MetadataError::NewerFormat(found)) => Err(OpenError::NewerFormat {
             path: directory.metadata.clone(),
             found,

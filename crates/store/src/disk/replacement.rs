@@ -43,6 +43,15 @@ pub(super) fn prepare_directory(root: &Path) -> Result<(DirectoryPaths, Director
     Ok((directory, lock))
 }
 
+/// Locks a directory that holds data. Only one that is half replaced or lacks a subdirectory is changed.
+pub(super) fn prepare_for_reading(root: &Path) -> Result<(DirectoryPaths, DirectoryLock), OpenError> {
+    let directory = DirectoryPaths::new(root);
+    if root.join(NEXT_DIR).exists() || !directory.log.is_dir() || !directory.snapshots.is_dir() {
+        return prepare_directory(root);
+    }
+    Ok((directory, DirectoryLock::acquire_anonymously(root)?))
+}
+
 /// Moves a complete `next` into place and discards a `next.tmp`. Call it under the lock, before any read.
 pub(super) fn resume_replacement(directory: &DirectoryPaths) -> Result<(), OpenError> {
     let (next, next_tmp) = (directory.root.join(NEXT_DIR), directory.root.join(NEXT_TMP_DIR));
@@ -84,12 +93,28 @@ fn move_part(root: &Path, from: &Path, to: &Path, aside: &Path) -> io::Result<()
     }
     if let (true, Some(name)) = (to.exists(), to.file_name()) {
         permissions::create_directory(aside)?;
-        fs::rename(to, aside.join(name))?;
+        move_aside(to, &aside.join(name))?;
         sync_directory(aside)?;
         sync_directory(root)?;
     }
     fs::rename(from, to)?;
     sync_directory(root)
+}
+
+/// An overlay file system, as in a container, cannot rename a directory of its lower layer, but can rename its files.
+fn move_aside(from: &Path, to: &Path) -> io::Result<()> {
+    use io::ErrorKind::{CrossesDevices, DirectoryNotEmpty};
+    match fs::rename(from, to) {
+        // `to` is not empty if such a move was interrupted.
+        Err(error) if matches!(error.kind(), CrossesDevices | DirectoryNotEmpty) && from.is_dir() => {}
+        renamed => return renamed,
+    }
+    permissions::create_directory(to)?;
+    for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
+        move_aside(&entry.path(), &to.join(entry.file_name()))?;
+    }
+    sync_directory(to)?;
+    fs::remove_dir(from)
 }
 
 pub(super) fn remove_tree(path: &Path) -> Result<(), OpenError> {

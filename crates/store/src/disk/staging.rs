@@ -9,6 +9,7 @@ use super::etcd_data::EtcdData;
 use super::etcd_fence::is_etcd_entry;
 use super::lock::DirectoryLock;
 use super::options::DiskOptions;
+use super::permissions;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
 use super::reserve::RESERVE_FILE;
 use super::store::DiskStore;
@@ -59,9 +60,11 @@ impl NewDirectory {
         };
         let directory = DirectoryPaths::new(&new.path());
         remove_tree(&directory.root)?;
-        for path in [&directory.root, &directory.log, &directory.snapshots] {
-            make_directory(path)?;
-        }
+        make_directory(&directory.root)?;
+        // The replica's user need not own `root`, as on a volume that all users may write.
+        permissions::copy_owner(&directory.root, &DirectoryPaths::new(root).log);
+        make_directory(&directory.log)?;
+        make_directory(&directory.snapshots)?;
         copy(&directory)?;
         replace_file(&directory.identity, new.identity.encode().as_bytes())
             .map_err(|error| OpenError::io("writing", &directory.identity, error))?;
@@ -199,6 +202,19 @@ mod tests {
                 assert!(!root.join(NEXT_DIR).exists(), "{done} renames");
             }
         }
+    }
+
+    #[test]
+    fn a_directory_that_was_half_moved_aside_is_moved_to_the_end() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        write_old_and_next(root);
+        let aside = root.join(format!("before-{}", ClusterId(2)));
+        fs::create_dir_all(aside.join("log")).unwrap();
+        fs::write(aside.join("log/moved"), "old").unwrap();
+        resume_replacement(&DirectoryPaths::new(root)).unwrap();
+        assert_eq!([marker(root, "log"), marker(&aside, "log")], ["new", "old"]);
+        assert!(aside.join("log/moved").exists());
     }
 
     #[test]
