@@ -146,6 +146,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     };
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
+    quorate_host::keep_spare_thread(runtime.handle(), || ());
     let code = runtime.block_on(Box::pin(serve(settings, &arguments.program)));
     // Do not wait for blocking tasks, so that a pending DNS lookup cannot delay the exit.
     runtime.shutdown_background();

@@ -26,6 +26,7 @@ mod priority;
 pub mod request;
 mod slow_dials;
 mod socket;
+mod spare_thread;
 mod tcp;
 mod unsent;
 
@@ -43,5 +44,6 @@ pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
 pub use priority::lower_thread_priority;
 pub use slow_dials::continue_slow_dials;
 pub use socket::{Socket, TcpCounters};
+pub use spare_thread::keep_spare_thread;
 pub use tcp::Tcp;
 pub use unsent::was_not_delivered;

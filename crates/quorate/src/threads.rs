@@ -52,7 +52,9 @@ impl Threads {
             std::mem::forget(log.as_ref().map(tracing::dispatcher::set_default));
         });
         builder.on_thread_park(crate::allocator::collect_after_release);
-        Self(Some(builder.build().expect("a runtime can be started")))
+        let runtime = builder.build().expect("a runtime can be started");
+        quorate_host::keep_spare_thread(runtime.handle(), crate::allocator::collect_after_release);
+        Self(Some(runtime))
     }
 
     pub(crate) fn handle(&self) -> tokio::runtime::Handle {

@@ -76,6 +76,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     // Use one thread, so that a hung supervisor also stops renewing its lease, and loses the role.
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
+    quorate_host::keep_spare_thread(runtime.handle(), || ());
     let log = NonBlockingLog::start(false)?;
     let writer = log.clone();
     tracing_subscriber::fmt()
