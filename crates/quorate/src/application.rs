@@ -85,10 +85,15 @@ impl Application {
         tokio::spawn(stopped().run_until_cancelled_owned(candidacy::publish(store.clone())));
         tokio::spawn(stopped().run_until_cancelled_owned(stuck_closure::detect(Arc::clone(&store.health))));
         tokio::spawn(stopped().run_until_cancelled_owned(Arc::clone(&store.health.queue).expire_offers()));
-        // The record also tells a restore that there are tables, while all of them are empty.
-        if !self.views.is_empty() || !self.commands.is_empty() {
-            tokio::spawn(stopped().run_until_cancelled_owned(build::record(store.clone(), member)));
-        }
+        // The record also tells a restore that there are tables, while all of them are empty or raw.
+        let records_at_once = !self.views.is_empty() || !self.commands.is_empty();
+        let recorded = store.clone();
+        tokio::spawn(stopped().run_until_cancelled_owned(async move {
+            if !records_at_once {
+                recorded.health.used_raw_table.cancelled().await;
+            }
+            build::record(recorded, member).await;
+        }));
         if !self.metrics.is_empty() {
             let sample = metrics::sample(Arc::clone(&store.health), self.metrics.clone());
             program.spawn(stopped().run_until_cancelled_owned(sample));

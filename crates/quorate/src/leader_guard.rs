@@ -123,6 +123,7 @@ impl LeaderGuard {
     pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
         self.store().wait_for_barrier().await;
         self.store().warn_of_dropped_fields(&txn);
+        self.store().health.note_keys(txn.written_keys());
         note(Fact::Writes);
         let conflicts = txn.conflicts();
         let outcome = self.propose(&txn.build()?, frees_space).await?;

@@ -161,10 +161,12 @@ impl LeaderGuard {
         for problem in tx.take_dropped_fields() {
             health.record(problem);
         }
+        let (ids_requested, proposal) = (tx.ids_requested(), Proposal::new(tx));
+        health.note_keys(proposal.iter().flat_map(|proposal| proposal.writes.keys()));
         Ok(Output {
             is_accepted,
-            ids_requested: tx.ids_requested(),
-            proposal: Proposal::new(tx),
+            ids_requested,
+            proposal,
         })
     }
 

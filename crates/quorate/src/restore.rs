@@ -8,14 +8,12 @@ use quorate_replica::{BackupError, LoadedBackup, MemberConfig, Restored};
 use quorate_types::MemberName;
 use sha2::{Digest, Sha256};
 
-use crate::health::reserved_keys::BUILDS;
+use crate::health::reserved_keys::PROGRAM_PREFIXES;
 
 /// More than the writes that a restore loses.
 const BUMP_MIN: u64 = 1_000_000_000;
 /// Two restores end up far apart, and thousands in a row stay below 2^53, which JSON holds exactly.
 const BUMP_SPREAD: u64 = 1 << 40;
-/// Only a program that embeds a replica writes these. They count too, because its tables may be empty.
-const PROGRAM_PREFIXES: [&str; 3] = ["/quorate/commands/", "/quorate/responses/", BUILDS];
 
 /// Creates the data directory of replica `name`, in a new cluster of `listed`, from the backup at `path`.
 ///
@@ -70,12 +68,9 @@ pub fn default_bump(backup: &LoadedBackup, listed: &[MemberConfig], token: &str)
 }
 
 fn has_tables(image: &StateImage) -> bool {
-    PROGRAM_PREFIXES
-        .into_iter()
-        .chain([quorate_server::tables::PREFIX])
-        .any(|prefix| {
-            let mut rows = image.kv_rows((Included(prefix.as_bytes()), Unbounded));
-            rows.next()
-                .is_some_and(|(key, _)| key.starts_with(prefix.as_bytes()))
-        })
+    PROGRAM_PREFIXES.into_iter().any(|prefix| {
+        let mut rows = image.kv_rows((Included(prefix.as_bytes()), Unbounded));
+        rows.next()
+            .is_some_and(|(key, _)| key.starts_with(prefix.as_bytes()))
+    })
 }

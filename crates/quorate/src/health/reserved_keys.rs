@@ -12,6 +12,20 @@ pub(crate) use quorate_server::tables::{DATA_VERSION, data_version};
 pub(crate) const BUILDS: &str = "/quorate/builds/";
 /// An operator writes any value to give up the undecodable rows that are older than that write.
 pub(crate) const SKIP_UNDECODABLE: &str = "/quorate/skip-undecodable-rows";
+/// Only a program that embeds a replica writes keys with these prefixes.
+pub(crate) const PROGRAM_PREFIXES: [&str; 5] = [
+    quorate_server::tables::PREFIX,
+    "/quorate/commands/",
+    "/quorate/responses/",
+    BUILDS,
+    DATA_VERSION,
+];
+
+pub(crate) fn reveals_program(key: &[u8]) -> bool {
+    PROGRAM_PREFIXES
+        .iter()
+        .any(|prefix| key.starts_with(prefix.as_bytes()))
+}
 
 pub(crate) fn get(image: &StateImage, key: &str) -> Option<Arc<Row>> {
     let key = Included(key.as_bytes());

@@ -9,6 +9,7 @@ use quorate_machine::StateImage;
 use quorate_types::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::closures::Closures;
 use super::problem::{Kind, Problem};
@@ -32,6 +33,8 @@ pub(crate) struct Health {
     pub(crate) closures: Closures,
     /// Logs the first write through a leader's store that has outlasted its term.
     pub(crate) late_write_warning: Once,
+    /// Cancelled when the program first writes or watches keys by which a restore would not recognize it.
+    pub(crate) used_raw_table: CancellationToken,
 }
 
 #[derive(Default)]
@@ -107,6 +110,17 @@ impl Health {
             methods: Methods::default(),
             closures: Closures::default(),
             late_write_warning: Once::new(),
+            used_raw_table: CancellationToken::new(),
+        }
+    }
+
+    /// Notes keys, or prefixes of keys, that the program writes or watches.
+    pub(crate) fn note_keys(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) {
+        if !keys
+            .into_iter()
+            .all(|key| reserved_keys::reveals_program(key.as_ref()))
+        {
+            self.used_raw_table.cancel();
         }
     }
 

@@ -67,6 +67,7 @@ impl KeyStore {
         self.wait_for_barrier().await;
         self.permission(self.leader_term).await?;
         self.warn_of_dropped_fields(&txn);
+        self.health.note_keys(txn.written_keys());
         let (conflicts, command) = (txn.conflicts(), txn.build()?);
         let proposed = uninterrupted(Box::pin(
             self.replica.propose_anywhere(command, Instant::now() + TIMEOUT),

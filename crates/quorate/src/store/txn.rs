@@ -79,6 +79,10 @@ impl Txn {
         checks.filter_map(|(key, check)| check.dropped_from(key, &*reserved_keys::get(image, key)?))
     }
 
+    pub(crate) fn written_keys(&self) -> impl Iterator<Item = &String> {
+        self.writes.keys()
+    }
+
     pub(crate) fn has_put(&self) -> bool {
         self.writes.values().any(Option::is_some)
     }

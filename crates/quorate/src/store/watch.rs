@@ -57,6 +57,7 @@ impl KeyStore {
     /// revision is over a million ahead of the cluster's, as one from before a restore can be.
     #[must_use]
     pub fn watch<T>(&self, table: Table<T>, revision: u64) -> TableWatch<T> {
+        self.health.note_keys([table.stored_key("")]);
         // Revision 1 is the empty store.
         TableWatch {
             store: self.clone(),

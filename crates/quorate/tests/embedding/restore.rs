@@ -4,7 +4,7 @@ use std::path::Path;
 
 use futures_util::FutureExt;
 use quorate::backup::LoadedBackup;
-use quorate::{Command, MemberConfig, StoreError};
+use quorate::{Command, MemberConfig, StoreError, Table, Txn};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
@@ -176,4 +176,34 @@ async fn a_backup_of_a_program_with_commands_is_raised_while_its_tables_are_empt
     save(&cluster, &file).await;
     let backup = LoadedBackup::read(&file).unwrap();
     assert!(quorate::unstable::default_bump(&backup, &members, "").is_some());
+}
+
+#[tokio::test]
+async fn a_backup_of_a_program_with_only_raw_tables_is_raised() {
+    const RAW: Table<Vec<u8>> = Table::raw("/raw/");
+    for usage in ["store", "guard", "transact", "watch"] {
+        let cluster = Cluster::start(1, |_, builder| builder).await;
+        let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
+        let directory = tempfile::tempdir().unwrap();
+        let is_raised = async || {
+            let file = directory.path().join("backup");
+            save(&cluster, &file).await;
+            quorate::unstable::default_bump(&LoadedBackup::read(&file).unwrap(), &[], "").is_some()
+        };
+        assert!(!is_raised().await);
+        let txn = Txn::new().put(RAW, "a", &vec![1]);
+        match usage {
+            "store" => _ = store.txn(txn).await.unwrap(),
+            "guard" => _ = leader.txn(txn).await.unwrap(),
+            "watch" => drop(store.watch(RAW, 0)),
+            _ => {
+                let put = leader.transact(|tx| {
+                    tx.put(RAW, "a", &vec![1]);
+                    Ok::<_, StoreError>(())
+                });
+                put.await.unwrap();
+            }
+        }
+        WAIT.until(usage, is_raised).await;
+    }
 }
