@@ -103,6 +103,9 @@ async fn copied_directories_serve_only_after_a_fork_and_then_never_dial_the_orig
         assert_eq!(forked["cluster_id"].is_string(), name == source, "{forked}");
         let saved_original = Path::new(forked["kept"].as_str().unwrap());
         assert_eq!(fs::read(saved_original.join("IDENTITY")).unwrap(), identity);
+        if name != source {
+            assert!(expect_failure(1, &arguments).contains("as after an earlier fork"));
+        }
     }
     for process in forks.processes() {
         process.start().unwrap();

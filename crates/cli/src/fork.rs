@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use quorate::MemberName;
-use quorate::recovery::{ForkError, Recovery};
+use quorate::recovery::{ForkError, RecoverError, Recovery};
 use quorate_types::format_error_chain;
 use serde::Serialize;
 
@@ -50,7 +50,13 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let (name, source) = (parse_name(&arguments.name)?, parse_name(&arguments.from)?);
     let members = quorate_config::parse_replicas(&arguments.replicas, None);
     let members = members.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
-    let copy = Recovery::open(&arguments.data_dir, &name).map_err(|error| recover::to_failure(&error))?;
+    let copy = Recovery::open(&arguments.data_dir, &name).map_err(|error| match error {
+        RecoverError::Empty { path } if name != source => Failure::Failed(format!(
+            "{} holds no log entries, as after an earlier fork; start the replica, which then joins {source}",
+            path.display()
+        )),
+        _ => recover::to_failure(&error),
+    })?;
     let last = copy.last();
     print_note(&format!(
         "{name} leaves cluster {} for a new cluster with the data of {source}; its own log ends at index {} of term {}",

@@ -82,6 +82,7 @@ fn empty_pods_find_the_survivors_despite_stale_dns() {
             }
             pods.refresh_dns();
             assert_waiting(&pods, "not forming a new cluster").await;
+            assert_waiting(&pods, "To join that cluster, add its members").await;
         });
     }
 }

@@ -82,8 +82,10 @@ impl Survivors {
         let mut all = responders.chain(diallers).chain(reported);
         let (cluster, who) = all.find(|(cluster, _)| *cluster != new)?;
         Some(format!(
-            "not forming a new cluster: {who} a member of cluster {cluster}; {QUORUM_LOSS_ADVICE}. To start \
-             empty instead, stop that cluster's members or give them empty directories, and then restart the empty replicas"
+            "not forming a new cluster: {who} a member of cluster {cluster}. To join that cluster, add its members to \
+             --replicas (with etcd's flags, to --initial-cluster), and restart this replica. Only {QUORUM_LOSS_ADVICE}. \
+             To start empty instead, stop that cluster's members or give them empty directories, and then restart the \
+             empty replicas"
         ))
     }
 }
