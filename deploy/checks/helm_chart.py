@@ -162,6 +162,17 @@ def rebuild_key() -> Iterator[str]:
             yield f"the key of a restore has changed to {key}, with {flag}"
 
 
+def backup_claim() -> Iterator[str]:
+    """A backup has each current value twice, and a new one is written before the oldest is deleted."""
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    (claim,) = (each for each in render(["--set=backup.enabled=true"]) if each["kind"] == "PersistentVolumeClaim")
+    size = claim["spec"]["resources"]["requests"]["storage"]
+    quota_gib = (int(values["resources"]["limits"]["memory"].removesuffix("Gi")) - 0.25) / 3
+    needed_gib = (values["backup"]["keep"] + 1) * 2 * quota_gib
+    if int(size.removesuffix("Gi")) < needed_gib:
+        yield f"the claim has {size}, and the backups can need {needed_gib:.1f}Gi"
+
+
 def plain_manifests() -> Iterator[str]:
     """The output of `helm template` is applied whole."""
     result = helm("template", "quorate", str(CHART), "--set=reconciler.continuous=true")
@@ -284,6 +295,7 @@ CHECKS = {
     "the generated files are current": generated_files,
     "scaling restarts no pod": scaling,
     "the key of a restore is stable": rebuild_key,
+    "the default backups fit their claim": backup_claim,
     "helm template prints no hook for the continuous reconciler": plain_manifests,
     "a nested setting overrides the flat one": nested_settings,
     "each pod gets its leader priority": leader_priorities,

@@ -124,7 +124,8 @@ backup:
   keep: 24
   # Your own claim, which releases may share. Otherwise the chart creates one, which stays after an uninstall.
   existingClaim: ""
-  size: 20Gi
+  # Allow for keep + 1 backups of twice the quota. Empty gives a new claim 32Gi, and leaves an existing one as it is.
+  size: ""
   className: ""
   # For a restore every replica mounts the claim, so ReadWriteOnce is only enough on a single node.
   accessMode: ReadWriteMany

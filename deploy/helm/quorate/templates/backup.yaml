@@ -43,6 +43,8 @@ spec:
   {{- end }}
   resources:
     requests:
-      storage: {{ .Values.backup.size }}
+      {{- /* A claim cannot shrink, and many classes cannot grow one. */}}
+      {{- $live := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quorate.backupClaim" .) }}
+      storage: {{ .Values.backup.size | default (dig "spec" "resources" "requests" "storage" "32Gi" $live) }}
 {{- end }}
 {{- end }}
