@@ -11,6 +11,7 @@ mod disk;
 mod disk_space;
 mod huge_pages;
 mod liveness;
+mod own_user;
 mod partition;
 mod proxy;
 mod stateful_set;
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
         liveness::TESTS,
         disk_space::TESTS,
         huge_pages::TESTS,
+        own_user::TESTS,
         stateful_set::TESTS,
         virtual_ip::TESTS,
     ]
