@@ -25,3 +25,4 @@ mod start;
 pub(crate) mod status;
 mod term_writes;
 mod traffic;
+mod working_leader;

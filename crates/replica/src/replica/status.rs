@@ -41,9 +41,9 @@ pub struct Status {
     pub cluster: Option<ClusterId>,
     /// The node id; `None` until the replica is part of a cluster.
     pub node: Option<NodeId>,
-    /// Its Raft role.
+    /// Its Raft role. A leader that has lost its majority counts as a follower.
     pub role: Role,
-    /// Its view of the leadership.
+    /// Its view of the leadership, without a leader that it has [lost](Replica::leader_lost).
     pub leadership: Leadership,
     /// The latest membership in its log: each member, and whether it is a voter.
     pub members: Vec<(Member, bool)>,
@@ -135,7 +135,7 @@ impl Replica {
             } else {
                 Role::Forming
             },
-            leadership: inner.leadership.borrow().clone(),
+            leadership: self.working_leadership(),
             members: Vec::new(),
             boot_count: inner.store.facts().boots,
             uptime: inner.started.elapsed(),
@@ -373,7 +373,11 @@ impl Replica {
 fn fill_from_components(status: &mut Status, components: &Components, peer_table: &PeerTable) {
     let log = components.consensus.log_progress();
     if status.fault.is_none() {
-        status.role = components.consensus.raft_role();
+        status.role = match components.consensus.raft_role() {
+            // Raft keeps a leader without a majority in its role until it hears of a higher term.
+            Role::Leader if !status.leadership.is_me => Role::Follower,
+            role => role,
+        };
     }
     status.cluster = Some(components.identity.cluster);
     status.node = Some(components.identity.node);
@@ -498,7 +502,7 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
     vec![
         Gauge::single(
             "is_leader",
-            "1 if this replica is the leader, otherwise 0",
+            "1 if this replica is the leader and reaches a majority, otherwise 0",
             flag(status.role == Role::Leader),
         ),
         Gauge::single(
@@ -508,7 +512,7 @@ fn gauges(status: &Status, ready: bool) -> Vec<Gauge> {
         ),
         Gauge::single(
             "has_leader",
-            "1 if this replica knows the current leader, otherwise 0",
+            "1 if this replica is or reaches a leader that has a majority, otherwise 0",
             flag(status.leadership.leader.is_some()),
         ),
         Gauge::single(

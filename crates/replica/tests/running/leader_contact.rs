@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_coordinator::AllocId;
 use quorate_machine::Command;
-use quorate_replica::{ContactState, Profile, Readiness, Replica, SnapshotEvery};
+use quorate_replica::{ContactState, Profile, Readiness, Replica, Role, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
@@ -29,11 +29,32 @@ fn not_ready(replicas: &[Replica]) -> Vec<usize> {
     (0..replicas.len()).filter(is_not_ready).collect()
 }
 
+/// The replicas that report no leader. Checks that each one's status and metrics agree.
+fn without_leader(replicas: &[Replica]) -> Vec<usize> {
+    let reports_none = |index: &usize| {
+        let (status, metrics) = (replicas[*index].status(), replicas[*index].metrics_text());
+        let (has_leader, leads) = (status.leadership.leader.is_some(), status.leadership.is_me);
+        assert_eq!(metrics.contains("\nquorate_has_leader 1"), has_leader);
+        assert_eq!(metrics.contains("\nquorate_is_leader 1"), leads);
+        assert_eq!(status.role == Role::Leader, leads);
+        !has_leader
+    };
+    (0..replicas.len()).filter(reports_none).collect()
+}
+
 #[test]
 fn a_replica_without_a_working_leader_notices() {
     // Replica 0 leads. Columns: name, cluster size, blocked traffic, seconds to wait, replicas that notice.
-    let cases: [(&str, usize, fn(Flow) -> bool, u64, &[usize]); 4] = [
+    let cases: [(&str, usize, fn(Flow) -> bool, u64, &[usize]); 6] = [
         ("cut off", 3, |flow| flow.caller == 2 || flow.callee == 2, 4, &[2]),
+        (
+            "the leader is cut off",
+            3,
+            |flow| flow.caller == 0 || flow.callee == 0,
+            5,
+            &[0],
+        ),
+        ("no majority", 3, |_| true, 5, &[0, 1, 2]),
         ("cannot dial", 3, |flow| flow.caller == 2, 4, &[2]),
         ("cannot be dialled", 3, |flow| flow.callee == 2, 7, &[2]),
         (
@@ -55,10 +76,19 @@ fn a_replica_without_a_working_leader_notices() {
             assert_eq!(lost(&replicas), want, "{name}");
             assert_eq!(cut_off(&replicas), want, "{name}");
             assert_eq!(not_ready(&replicas), want, "{name}");
+            assert_eq!(without_leader(&replicas), want, "{name}");
+            for (index, replica) in replicas.iter().enumerate() {
+                assert_eq!(
+                    replica.wait_for_leader_or_loss().await,
+                    !want.contains(&index),
+                    "{name}"
+                );
+            }
             network.unblock_all();
             WAIT.until(name, async || lost(&replicas).is_empty()).await;
             WAIT.until(name, async || cut_off(&replicas).is_empty()).await;
             WAIT.until(name, async || not_ready(&replicas).is_empty()).await;
+            assert!(without_leader(&replicas).is_empty(), "{name}");
         });
     }
 }
@@ -127,8 +157,13 @@ fn a_failover_by_timeout_is_not_a_lost_leader() {
             let replicas = paused::cluster(&network, &[profile; 3]).await;
             let followers = [replicas[1].leader_lost(), replicas[2].leader_lost()];
             network.block(|flow| flow.caller == 0 || flow.callee == 0);
-            WAIT.until("the old leader notices", async || lost(&replicas) == [0])
-                .await;
+            WAIT.until("the old leader notices", async || {
+                for follower in &replicas[1..] {
+                    assert!(follower.wait_for_leader_or_loss().await, "{profile}");
+                }
+                lost(&replicas) == [0]
+            })
+            .await;
             for follower in followers {
                 assert!(!follower.has_changed().unwrap(), "{profile}");
             }

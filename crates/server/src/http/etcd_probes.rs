@@ -32,7 +32,7 @@ async fn check_health(replica: &Replica, uri: &Uri) -> Result<(), String> {
     }
     let read = if parameters(uri).any(|parameter| parameter == "serializable=true") {
         serializable_read(replica).map(drop)
-    } else if replica.leadership().borrow().leader.is_none() {
+    } else if !replica.has_leader() {
         return Err("RAFT NO LEADER".to_owned());
     } else {
         linearizable_read(replica).await

@@ -108,7 +108,7 @@ impl ContactMonitor {
             tokio::select! {
                 biased;
                 Ok(()) = leadership.changed() => {}
-                Ok(()) = lost.changed(), if is_settled => {}
+                Ok(()) = lost.changed() => {}
                 () = sleep(step), if !is_settled => silence += step,
                 else => return,
             }
