@@ -8,6 +8,8 @@
 //! Their watches are the exception: they end when the replica's contact with the leader is `Lost`, that is,
 //! when no leader has confirmed a read for seconds. A cut-off replica also sends GOAWAY to both kinds of
 //! client, because only a new connection leads to another replica behind a load balancer or shared DNS name.
+//!
+//! A call that [requires a leader](require_leader) gets etcd's "no leader" once the contact is `Lost`.
 
 use std::future::pending;
 
@@ -62,22 +64,25 @@ pub(crate) async fn intercept<B, F: Future>(
     };
     let is_go_client = request.headers().contains_key(GO_CLIENT_HEADER);
     let connection = request.extensions().get::<Connection>();
-    if !is_go_client
-        && kind != RpcKind::Maintenance
-        && *contact.borrow() == ContactState::Lost
-        && let Some(connection) = connection
-    {
-        connection.go_away();
+    let is_stream = matches!(kind, RpcKind::Watch | RpcKind::KeepAlive);
+    let requires_leader = require_leader::is_in_headers(request.headers());
+    if kind != RpcKind::Maintenance && *contact.borrow() == ContactState::Lost {
+        let fails_at_once = requires_leader && !is_stream;
+        if let Some(connection) = connection.filter(|_| !is_go_client || fails_at_once) {
+            connection.go_away();
+        }
+        if fails_at_once {
+            return Err(error::no_leader());
+        }
     }
     if kind == RpcKind::Maintenance || (!is_go_client && kind != RpcKind::Watch) {
         return Ok(handler(request).await);
     }
-    let is_stream = matches!(kind, RpcKind::Watch | RpcKind::KeepAlive);
     let gate = CutOffGate(Some(GatedCall {
         contact: contact.clone(),
         connection: connection.cloned(),
         is_go_client,
-        requires_leader: is_stream && require_leader::is_in_headers(request.headers()),
+        requires_leader,
     }));
     if kind == RpcKind::Repeatable {
         return gate
@@ -86,7 +91,8 @@ pub(crate) async fn intercept<B, F: Future>(
     }
     // A watch gets its stored events while its rejection is delayed, since no other replica may be able to serve it.
     let serves_history = kind == RpcKind::Watch && gate.resumes_watches() && contact.borrow().is_cut_off();
-    if is_go_client && kind != RpcKind::HandlerDecides && !serves_history {
+    let needs_leader = kind != RpcKind::HandlerDecides || requires_leader;
+    if is_go_client && needs_leader && !serves_history {
         gate.wait_for_leader().await?;
     }
     if kind != RpcKind::MayWrite {

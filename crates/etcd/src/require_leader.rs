@@ -1,15 +1,20 @@
 //! The `hasleader` header, with which a client asks to be served only by a member that has a leader.
 //!
-//! A watch or keepalive stream with this header ends once the replica has lost the leader
-//! ([`ReplicaApi::leader_lost`]), so that the client tries another member. An ordinary failover does not end
-//! the stream.
+//! Once the replica has lost the leader ([`ReplicaApi::leader_lost`]), a new call with this header fails and an
+//! open watch or keepalive stream ends, so that the client tries another member. An ordinary failover only
+//! delays the call, and does not end the stream.
 //!
 //! [`ReplicaApi::leader_lost`]: crate::replica_api::ReplicaApi::leader_lost
 
 use std::future::pending;
 
+use quorate_replica::Replica;
 use tokio::sync::watch;
+use tokio::time::timeout_at;
+use tonic::Status;
 use tonic::metadata::MetadataMap;
+
+use crate::{deadline, error};
 
 pub(crate) fn is_required(metadata: &MetadataMap) -> bool {
     is_in_headers(metadata.as_ref())
@@ -18,6 +23,18 @@ pub(crate) fn is_required(metadata: &MetadataMap) -> bool {
 /// Whether `headers` contain `hasleader: true`.
 pub(crate) fn is_in_headers(headers: &http::HeaderMap) -> bool {
     headers.get("hasleader").is_some_and(|value| value == "true")
+}
+
+/// Delays a call that requires a leader until `replica` has one, or rejects it before it starts.
+pub(crate) async fn admit(replica: &Replica, headers: &http::HeaderMap) -> Result<(), Status> {
+    if !is_in_headers(headers) || replica.has_leader() {
+        return Ok(());
+    }
+    let deadline = deadline::of(&MetadataMap::from_headers(headers.clone()));
+    match Box::pin(timeout_at(deadline, replica.wait_for_leader_or_loss())).await {
+        Ok(true) => Ok(()),
+        Ok(false) | Err(_) => Err(error::no_leader()),
+    }
 }
 
 /// Waits until the leader is lost. Never returns for `None`, a stream that does not require a leader.

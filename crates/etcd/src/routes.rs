@@ -29,7 +29,7 @@ use crate::replica_api::ReplicaApi;
 use crate::settings::Settings;
 use crate::{
     auth, cluster, concurrency, convert, deadline, election, error, gate, kv, large_response, lease, lock,
-    maintenance, proxy_calls, rescue, watch,
+    maintenance, proxy_calls, require_leader, rescue, watch,
 };
 
 /// The calls that ask about this replica, and so do not wait for a cluster to form.
@@ -110,7 +110,11 @@ pub fn routes(
             wait_for_start(replica, &mut request).await;
             rescue::mark_if_needed(replica, &mut request).await;
             let login = GoLogin::of(request.uri().path(), request.headers());
-            match gate::intercept(contact, request, |request| next.run(request)).await {
+            let handler = |request: Request| async move {
+                require_leader::admit(replica, request.headers()).await?;
+                Ok(next.run(request).await)
+            };
+            match gate::intercept(contact, request, handler).await.flatten() {
                 Ok(response) => {
                     let response = error::with_go_decode_errors(response);
                     if let Some(login) = login

@@ -105,6 +105,18 @@ fn retry_deadline(deadline: Option<Instant>) -> Instant {
 }
 
 impl Upstream {
+    /// Delays a call that requires a leader until the cluster has one, or rejects it before it is sent.
+    pub(crate) async fn admit(&self, caller: &Caller) -> Result<(), Status> {
+        if !caller.requires_leader {
+            return Ok(());
+        }
+        let has_leader = self.cluster.replicas.wait_for_leader_or_loss();
+        match Box::pin(timeout_at(retry_deadline(caller.deadline), has_leader)).await {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(_) => Err(grpc::no_leader()),
+        }
+    }
+
     /// Sends a call, with retries. Returns the chunks of the response.
     pub(crate) async fn call(
         &self,

@@ -46,7 +46,7 @@ pub(crate) struct Caller {
     /// Sent in place of the original token in `headers`.
     pub(crate) renewed_token: Option<Arc<RenewedToken>>,
     pub(crate) deadline: Option<Instant>,
-    /// The client wants its streams to end while the cluster has no leader.
+    /// The client wants its calls to fail, and its streams to end, while the cluster has no leader.
     pub(crate) requires_leader: bool,
     /// If set, calls fail once the cluster id has changed since the client connected.
     pub(crate) generation: Option<u64>,
@@ -57,7 +57,7 @@ impl Caller {
         let metadata = MetadataMap::from_headers(headers);
         let deadline = grpc_timeout(&metadata).and_then(|timeout| Instant::now().checked_add(timeout));
         let mut headers = metadata.into_headers();
-        // Do not forward `hasleader`: a stream must not end just because one replica has lost the leader.
+        // Do not forward `hasleader`: a call must not fail just because one replica has lost the leader.
         let requires_leader = headers.remove(HAS_LEADER).is_some_and(|value| value == "true");
         let is_internal = |name: &&HeaderName| {
             name.as_str()

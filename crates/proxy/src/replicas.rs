@@ -100,6 +100,12 @@ impl ReplicaMonitor {
         self.wait_for(|selection| selection.is_cluster_lost).await;
     }
 
+    /// Waits through a failover or a switch. Returns true once a replica serves, and false once the cluster is lost.
+    pub(crate) async fn wait_for_leader_or_loss(&self) -> bool {
+        let is_decided = |now: &Selection| now.is_cluster_lost || (now.target.is_some() && !now.is_failing);
+        !self.wait_for(is_decided).await.is_cluster_lost
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
         self.state().selector.is_ready(Instant::now())
     }

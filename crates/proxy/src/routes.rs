@@ -173,6 +173,7 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
     let kind =
         call_kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;
     let request = grpc::read_request(body, &mut reservation).await?;
+    client.upstream.admit(&caller).await?;
     if let Some(fence) = &shared.fence {
         fence
             .standby_for

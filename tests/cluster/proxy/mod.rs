@@ -6,6 +6,7 @@ mod candidate;
 mod failures;
 mod fence;
 mod identity;
+mod leaderless;
 mod leases;
 mod limits;
 mod locks;
