@@ -165,10 +165,12 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
     let mut reservation = shared.request_budget.reservation();
     if path == WATCH || path == LEASE_KEEP_ALIVE {
         let requests = grpc::requests(body, reservation);
-        return Ok(ClientStream::spawn(client, caller, |downstream| match path {
-            WATCH => watch::serve(downstream, requests).boxed(),
-            _ => keep_alive::serve(downstream, requests).boxed(),
-        }));
+        return Ok(match path {
+            WATCH => watch::spawn(client, caller, requests),
+            _ => ClientStream::spawn(client, caller, |downstream| {
+                keep_alive::serve(downstream, requests).boxed()
+            }),
+        });
     }
     let kind =
         call_kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;

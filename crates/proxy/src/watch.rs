@@ -1,13 +1,17 @@
 //! Serves a watch stream, and resumes its watches when the proxy switches to another replica.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt, stream};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchRequest, WatchResponse};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
-use tonic::Status;
+use tonic::{Code, Status};
 
+use crate::caller::Caller;
+use crate::client::Client;
 use crate::client_stream::ClientStream;
 use crate::grpc::{self, Messages};
 use crate::limits::idle_interval;
@@ -18,8 +22,38 @@ pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const INVALID_TOKEN: &str = "invalid auth token";
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> Result<(), Status> {
-    let mut watches = WatchTracker::default();
+/// Serves the stream in a task, and returns its responses. After `UNAVAILABLE` a client resumes its watches, so it
+/// first learns how far they are.
+pub(crate) fn spawn(client: Arc<Client>, caller: Caller, requests: Messages) -> Messages {
+    // The task holds the lock until it ends.
+    let watches = Arc::new(Mutex::new(WatchTracker::default()));
+    let served = Arc::clone(&watches);
+    let responses = ClientStream::spawn(client, caller, |downstream| {
+        async move { serve(downstream, requests, &mut *served.lock().await).await }.boxed()
+    });
+    let with_progress = move |response: Result<_, Status>| {
+        let mut responses = Vec::new();
+        if response
+            .as_ref()
+            .is_err_and(|status| status.code() == Code::Unavailable)
+            && let Ok(watches) = watches.try_lock()
+        {
+            responses.extend(
+                watches
+                    .withheld_progress()
+                    .map(|progress| Ok(grpc::encode(&progress))),
+            );
+        }
+        stream::iter(responses.into_iter().chain([response]))
+    };
+    responses.flat_map(with_progress).boxed()
+}
+
+async fn serve(
+    downstream: ClientStream,
+    mut requests: Messages,
+    watches: &mut WatchTracker,
+) -> Result<(), Status> {
     let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // As in etcd, watches go on after the client has closed its side.

@@ -4,13 +4,13 @@
 //! replica would, because after a switch to another replica, that one would count from zero again.
 //!
 //! The proxy asks for progress regularly. Otherwise a quiet watch would resume at an old revision, which may
-//! be compacted.
+//! be compacted. For the same reason, the client gets that progress before it has to resume the watch itself.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{
-    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse,
+    ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse,
 };
 use tonic::Status;
 
@@ -23,12 +23,25 @@ struct Watch {
     /// Whether to resume at `delivered_rev` and drop the repeated events. In an idle cluster the next
     /// revision is a future one, and a replica sends no progress on a stream with a watch that starts there.
     repeats_last_rev: bool,
+    /// The header of the newest progress notification, if it is ahead of all that the client was sent.
+    withheld_progress: Option<ResponseHeader>,
 }
 
 impl Watch {
     fn advance(&mut self, revision: i64) {
+        if revision > self.delivered_rev {
+            self.withheld_progress = None;
+        }
         if revision >= self.delivered_rev {
             (self.delivered_rev, self.repeats_last_rev) = (revision, true);
+        }
+    }
+
+    fn on_progress(&mut self, header: ResponseHeader, is_for_client: bool) {
+        let is_newer = header.revision > self.delivered_rev;
+        self.advance(header.revision);
+        if is_newer && !is_for_client {
+            self.withheld_progress = Some(header);
         }
     }
 }
@@ -154,14 +167,11 @@ impl WatchTracker {
     }
 
     pub(crate) fn on_response(&mut self, mut response: WatchResponse) -> Result<WatchAction, Status> {
-        let (id, revision) = (
-            response.watch_id,
-            response.header.map_or(0, |header| header.revision),
-        );
+        let (id, header) = (response.watch_id, response.header.unwrap_or_default());
         let nothing = Ok(WatchAction::Deliver(Vec::new()));
         if response.created {
             if self.resuming.pop_front().is_none() {
-                self.on_created(&response, revision);
+                self.on_created(&response, header.revision);
             } else if response.canceled {
                 // After this error, etcd's clients recreate their watches, and log in again if necessary.
                 let reason = response.cancel_reason;
@@ -194,19 +204,38 @@ impl WatchTracker {
             }
             watch.advance(last);
         } else if id == ALL_WATCHES {
-            self.live.values_mut().for_each(|watch| watch.advance(revision));
-            let requester = self.progress_in_flight.take();
+            let is_for_client = self.progress_in_flight.take() == Some(Requester::Client);
+            for watch in self.live.values_mut() {
+                watch.on_progress(header, is_for_client);
+            }
             if self.is_progress_wanted {
                 self.ask_for_progress();
             }
-            if requester != Some(Requester::Client) {
+            if !is_for_client {
                 return nothing;
             }
         } else if let Some(watch) = self.live.get_mut(&id) {
-            watch.advance(revision);
+            // A replica also notifies a watch that has not asked for it, before it ends the stream.
+            let is_for_client = watch.request.progress_notify;
+            watch.on_progress(header, is_for_client);
+            if !is_for_client {
+                return nothing;
+            }
         }
         self.fragments.push(response);
         Ok(WatchAction::Deliver(std::mem::take(&mut self.fragments)))
+    }
+
+    /// The notifications that precede the end of the client's stream. A watch has none while its events are being
+    /// sent, so this is safe after the stream's task was interrupted at any point.
+    pub(crate) fn withheld_progress(&self) -> impl Iterator<Item = WatchResponse> {
+        self.live.iter().filter_map(|(id, watch)| {
+            Some(WatchResponse {
+                header: Some(watch.withheld_progress?),
+                watch_id: *id,
+                ..WatchResponse::default()
+            })
+        })
     }
 
     fn on_created(&mut self, response: &WatchResponse, revision: i64) {
@@ -227,6 +256,7 @@ impl WatchTracker {
             request,
             delivered_rev,
             repeats_last_rev,
+            withheld_progress: None,
         };
         self.live.insert(response.watch_id, watch);
     }

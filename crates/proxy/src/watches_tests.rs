@@ -1,7 +1,6 @@
 //! Tests that the proxy resumes watches on a new replica without losing or repeating events. A watch resumes
 //! at the last revision that it has seen, and the proxy drops that revision's repeated events.
 
-use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_api::mvccpb::{Event, KeyValue};
 
 use super::*;
@@ -157,4 +156,19 @@ fn a_watch_whose_resumption_is_denied_ends_the_stream_so_that_the_client_retries
         watches.on_response(denied).unwrap_err().code(),
         tonic::Code::Unavailable
     );
+}
+
+#[test]
+fn progress_that_the_client_did_not_ask_for_is_kept_for_the_end_of_its_stream() {
+    let withheld = |watches: &WatchTracker| watches.withheld_progress().collect::<Vec<_>>();
+    let mut watches = single_watch(0);
+    assert_eq!(delivered(&mut watches, response(ALL_WATCHES, 5)), []);
+    assert_eq!(withheld(&watches), []);
+    for notification in [response(ALL_WATCHES, 8), response(0, 9), response(ALL_WATCHES, 9)] {
+        assert_eq!(delivered(&mut watches, notification), []);
+    }
+    assert_eq!(withheld(&watches), [response(0, 9)]);
+    assert_eq!(delivered(&mut watches, events(&[10], false)).len(), 1);
+    assert_eq!(delivered(&mut watches, response(ALL_WATCHES, 10)), []);
+    assert_eq!(withheld(&watches), []);
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
-use quorate_api::etcdserverpb::{CompactionRequest, MemberListRequest};
+use quorate_api::etcdserverpb::{CompactionRequest, MemberListRequest, WatchResponse};
 use quorate_local::ClusterConfig;
+use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::process::{Proxy, channel, free_address, send_http};
@@ -69,6 +70,39 @@ async fn a_quiet_watch_survives_a_compaction_and_a_replica_switch() {
     kv.put(put("quiet")).await.unwrap();
     let response = receive(&mut quiet_watch).await;
     assert_eq!(response.events.len(), 1, "{response:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proxy_and_a_replica_that_stop_tell_an_idle_watch_where_to_resume() {
+    let cluster = TestCluster::start(1).await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    let direct = channel(&cluster.seeds()[0]);
+    let through_proxy = watch(proxy.channel(), "idle", &[]).await;
+    let at_replica = watch(direct.clone(), "idle", &[]).await;
+    let mut kv = KvClient::new(direct);
+    kv.put(put("busy")).await.unwrap();
+    let written = kv.put(put("busy")).await.unwrap();
+    let (revision, physical) = (written.into_inner().header.unwrap().revision, false);
+    kv.compact(CompactionRequest { revision, physical })
+        .await
+        .unwrap();
+    // Wait for four of the intervals at which the proxy requests watch progress.
+    sleep(Duration::from_secs(2)).await;
+    let expect_progress_and_end = async |mut stream| {
+        let progress: WatchResponse = receive(&mut stream).await;
+        assert_eq!(
+            (progress.header.unwrap().revision, progress.events.len()),
+            (revision, 0)
+        );
+        assert_eq!(
+            stream.message().await.unwrap_err().message(),
+            "etcdserver: server stopped"
+        );
+    };
+    proxy.signal(Signal::TERM);
+    expect_progress_and_end(through_proxy).await;
+    terminate(&cluster.processes()[0]).await;
+    expect_progress_and_end(at_replica).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

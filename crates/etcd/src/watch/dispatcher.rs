@@ -262,6 +262,11 @@ impl Subscription {
         *self.dispatched.borrow()
     }
 
+    /// Every relevant change up to this revision has been taken from the inbox.
+    pub(super) fn received_revision(&self) -> Revision {
+        self.inbox.received_revision(self.dispatched_revision())
+    }
+
     pub(super) fn dispatched_receiver(&self) -> watch::Receiver<Revision> {
         self.dispatched.clone()
     }

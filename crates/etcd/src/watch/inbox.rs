@@ -78,9 +78,15 @@ impl Inbox {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// The revision up to which the stream has taken all its changes, if all up to `dispatched` were delivered.
+    pub(super) fn received_revision(&self, dispatched: Revision) -> Revision {
         let queue = self.queue();
-        queue.sets.is_empty() && queue.missed_from.is_none()
+        let oldest_queued = queue.sets.front().map(|(set, _)| set.revision);
+        match oldest_queued.into_iter().chain(queue.missed_from).min() {
+            Some(pending) => Revision(pending.0.saturating_sub(1)),
+            // A set reaches the inboxes before it counts as dispatched.
+            None => dispatched.max(queue.newest),
+        }
     }
 
     fn take(&self) -> Option<Update> {
@@ -131,9 +137,12 @@ mod tests {
             inbox.deliver(&set(revision), 1);
         }
         assert_eq!(inbox.recv().now_or_never(), Some(Update::Changes(set(2))));
-        assert!(!inbox.is_empty());
+        assert_eq!(inbox.received_revision(Revision(9)), Revision(4));
         assert_eq!(drain(&inbox), (vec![5, 7], None));
-        assert!(inbox.is_empty());
+        assert_eq!(inbox.received_revision(Revision(6)), Revision(7));
+        assert_eq!(inbox.received_revision(Revision(9)), Revision(9));
+        inbox.mark_missed(Revision(8));
+        assert_eq!(inbox.received_revision(Revision(9)), Revision(7));
     }
 
     #[test]

@@ -178,6 +178,8 @@ mod auth_tests;
 #[cfg(test)]
 mod cut_off_tests;
 #[cfg(test)]
+mod resume_tests;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;

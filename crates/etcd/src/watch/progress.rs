@@ -1,9 +1,9 @@
 //! Decides when a stream sends progress notifications, on request and periodically.
 //!
 //! A notification is sent only after each watch that it covers has received all events up to its revision. A
-//! progress request gets a revision no lower than the replica's at the time of the request. While a watch is
-//! unsynced (still reading the history), etcd ignores the request, whereas here the response waits until all
-//! watches are synced.
+//! progress request gets a revision no lower than the replica's at the time of the request, and no lower than
+//! that of any earlier response. While a watch is unsynced (still reading the history), etcd ignores the request,
+//! whereas here the response waits until all watches are synced.
 
 use std::collections::BTreeSet;
 
@@ -45,6 +45,12 @@ impl ProgressNotifier {
         }
     }
 
+    /// Records the revision of a response, which is ahead of the dispatcher if it was read from the state.
+    /// A client that resumed after a lower notification would get events twice.
+    pub(super) fn on_response(&mut self, revision: Revision) {
+        self.target = self.target.map(|target| target.max(revision));
+    }
+
     pub(super) fn target(&self) -> Option<Revision> {
         self.target
     }
@@ -73,6 +79,26 @@ impl ProgressNotifier {
         }
         ids
     }
+}
+
+/// The notifications that precede the end of a stream, given that synced watches have all events up to `received`.
+///
+/// A client resumes each watch after its last response, which for an idle watch may be compacted by now. Only a watch
+/// that has outlived a compaction is notified, because the client has not asked for it.
+pub(super) fn before_reconnect(
+    watches: &Watches,
+    received: Revision,
+    compacted: Revision,
+) -> impl Iterator<Item = (WatchId, Revision)> {
+    watches.active().filter_map(move |(id, watch)| {
+        let mut reached = Revision(watch.next_revision.0.saturating_sub(1));
+        if watches.is_synced(id) {
+            reached = reached.max(received);
+        }
+        let is_at_risk = compacted > Revision(0) && watch.start_revision <= compacted;
+        let has_advanced = watch.start_revision <= reached && watch.last_event_revision < reached;
+        (is_at_risk && has_advanced).then_some((id, reached))
+    })
 }
 
 #[cfg(test)]

@@ -68,6 +68,9 @@ impl ResponseQueue {
             return;
         };
         watch.is_idle = false;
+        if let Some(kv) = events.last().and_then(|event| event.kv.as_ref()) {
+            watch.last_event_revision = Revision(kv.mod_revision.unsigned_abs());
+        }
         let response = WatchResponse {
             header: Some(header),
             watch_id: id,

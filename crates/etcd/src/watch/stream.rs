@@ -22,14 +22,14 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::catch_up;
 use super::dispatcher::Subscription;
 use super::events::EventFilter;
 use super::inbox::Update;
 use super::keys::WatchedKeys;
-use super::progress::ProgressNotifier;
+use super::progress::{self, ProgressNotifier};
 use super::response_queue::{Batch, ResponseQueue};
 use super::watches::{Watch, WatchId, Watches};
 use crate::auth::{AuthGuard, Credentials};
@@ -143,6 +143,8 @@ where
                 if response.created || response.canceled {
                     note(Fact::Watches(self.watches.len()));
                 }
+                let revision = response.header.map_or(0, |header| header.revision);
+                self.progress.on_response(Revision(revision.unsigned_abs()));
                 return Some(Ok(response));
             }
             if let Some(status) = self.last_error.take() {
@@ -153,8 +155,8 @@ where
             if self.outgoing.is_empty()
                 && let Err(status) = self.step().await
             {
-                self.is_finished = true;
-                return Some(Err(self.gate.clone().watch_error(status).await));
+                let status = self.gate.clone().watch_error(status).await;
+                self.end(status);
             }
         }
         None
@@ -170,7 +172,8 @@ where
                     let checked = tokio::select! {
                         biased;
                         checked = self.caller().check(&create) => checked?,
-                        status = &mut self.gate_rejection => return self.end_for_reconnect(status),
+                        status = &mut self.gate_rejection => return Err(status),
+                        () = self.context.shutdown.cancelled() => return Err(error::stopped()),
                     };
                     self.has_unconfirmed_watch |= !checked.is_confirmed;
                     self.create(&create, checked.permitted)?;
@@ -200,7 +203,7 @@ where
             }
             Wakeup::Dispatched => {}
             Wakeup::LeaderLost => return Err(error::no_leader()),
-            Wakeup::Rejected(status) => self.end_for_reconnect(status)?,
+            Wakeup::Rejected(status) => return Err(status),
             Wakeup::Shutdown => return Err(error::stopped()),
         }
         Ok(())
@@ -214,10 +217,8 @@ where
             leader_lost,
             ..
         } = &mut self.context;
-        let awaited = self
-            .progress
-            .target()
-            .filter(|target| subscription.dispatched_revision() < *target);
+        // While a watch is unsynced, each page of the history is a wakeup.
+        let awaited = self.progress.target().filter(|_| !self.watches.has_unsynced());
         // Stored events are the same at every replica, so the client loses nothing by reading them here first.
         let reads_history = self.gate.resumes_watches() && self.watches.has_unsynced();
         tokio::select! {
@@ -232,24 +233,21 @@ where
         }
     }
 
-    /// Ends the stream so that its watches resume on another replica. A client resumes each watch from the
-    /// revision of its last response, which for an idle watch may be compacted by now. So such a watch first
-    /// gets a progress notification with a current revision.
-    fn end_for_reconnect(&mut self, status: Status) -> Result<(), Status> {
-        let compacted = self.image()?.kv_compacted();
-        // Read the revision before checking the inbox, as in `report_progress`.
-        let dispatched = self.context.subscription.dispatched_revision();
-        if compacted > Revision(0) && self.context.subscription.inbox().is_empty() {
-            for (watch_id, watch) in self.watches.active() {
-                let can_advance = watch.next_revision <= dispatched && self.watches.is_synced(watch_id);
-                if watch.start_revision <= compacted && can_advance {
-                    let response = self.response(dispatched);
-                    self.outgoing.push(WatchResponse { watch_id, ..response });
-                }
+    /// Ends the stream with `status`. After `UNAVAILABLE` a client resumes its watches, so it first learns how far
+    /// they are.
+    fn end(&mut self, status: Status) {
+        if status.code() == Code::Unavailable
+            && let Ok(image) = self.image()
+        {
+            let received = self.context.subscription.received_revision();
+            for (watch_id, revision) in
+                progress::before_reconnect(&self.watches, received, image.kv_compacted())
+            {
+                let response = self.response(revision);
+                self.outgoing.push(WatchResponse { watch_id, ..response });
             }
         }
         self.last_error = Some(status);
-        Ok(())
     }
 
     fn caller(&self) -> Caller<R> {
@@ -326,6 +324,7 @@ where
             standby_reports: None,
             start_revision: Revision(start),
             next_revision: Revision(start).max(FIRST_WRITE_REVISION),
+            last_event_revision: Revision(0),
         };
         Ok((id, watch))
     }
@@ -381,16 +380,14 @@ where
     }
 
     fn report_progress(&mut self) {
-        // Read the revision first: if the inbox is empty afterwards, all changes up to that revision have
-        // been handled.
-        let dispatched = self.context.subscription.dispatched_revision();
-        if self.progress.target().is_none() || !self.context.subscription.inbox().is_empty() {
+        if self.progress.target().is_none() {
             return;
         }
-        for watch_id in self.progress.take_due(&self.watches, dispatched) {
+        let received = self.context.subscription.received_revision();
+        for watch_id in self.progress.take_due(&self.watches, received) {
             let response = WatchResponse {
                 watch_id,
-                ..self.response(dispatched)
+                ..self.response(received)
             };
             self.outgoing.push(response);
         }

@@ -29,6 +29,8 @@ pub(super) struct Watch {
     pub(super) start_revision: Revision,
     /// The lowest revision that the watch may still receive.
     pub(super) next_revision: Revision,
+    /// The revision of the last event that the client was sent, or 0.
+    pub(super) last_event_revision: Revision,
     /// See [`crate::standby`].
     pub(super) standby_reports: Option<AbortOnDropHandle<()>>,
 }
