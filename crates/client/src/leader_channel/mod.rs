@@ -196,11 +196,13 @@ async fn attempt(mut transport: Transport, request: Request<Body>) -> Result<Res
     // The leader can die between the headers and the body of a unary response.
     let body = if head.headers.contains_key("quorate-complete") {
         let whole = body.collect().await?;
-        if whole
-            .trailers()
-            .is_none_or(|trailers| trailers.get(OUTCOME).is_some_and(|outcome| outcome == "unknown"))
-        {
-            return Err(Status::unavailable("the response was cut off"));
+        let trailers = whole.trailers();
+        if trailers.is_none_or(|trailers| trailers.get(OUTCOME).is_some_and(|outcome| outcome == "unknown")) {
+            let status = trailers.and_then(Status::from_header_map);
+            let why = status
+                .as_ref()
+                .map_or("the response was cut off", Status::message);
+            return Err(Status::unavailable(why));
         }
         Body::new(whole)
     } else {

@@ -189,6 +189,25 @@ async fn a_follower_passes_on_a_cancellation_and_never_resends() {
 }
 
 #[tokio::test]
+async fn an_unknown_outcome_is_in_the_trailers_for_each_form_of_the_header_at_each_replica() {
+    let service = echo::service(|_, _| std::future::ready(Err(StoreError::OutcomeUnknown.into())));
+    let cluster = Cluster::start(3, |_, builder| builder.leader_service(service.clone())).await;
+    let leader = cluster.leader().await;
+    for replica in [leader, (leader + 1) % 3] {
+        for target in ["leader".to_owned(), (leader + 1).to_string()] {
+            let request = with_header("quorate-forward", &target, stream::iter([String::new()]));
+            let response = open(cluster.channel(replica), "/test.Echo/Unary", request).await;
+            let mut response = response.expect("a mesh would repeat a call that fails in its headers");
+            assert_eq!(outcome(&response.message().await.unwrap_err()), "unknown");
+        }
+    }
+    // Rust clients before 0.7.0 send no such header, and resend only after an error in the headers.
+    let request = Request::new(stream::iter([String::new()]));
+    let response = open(cluster.channel(leader), "/test.Echo/Unary", request).await;
+    assert_eq!(outcome(&response.unwrap_err()), "unknown");
+}
+
+#[tokio::test]
 async fn a_call_that_was_cut_off_does_not_block_its_resend() {
     let service = echo::service(async |call, text| Ok(call.commit(put("key", 1), text).await?));
     let cluster = Cluster::start(1, |_, builder| builder.leader_service(service.clone())).await;

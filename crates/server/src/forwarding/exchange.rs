@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use futures_util::{FutureExt, stream};
 use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use quorate_api::v1::error_detail::Kind;
@@ -55,6 +55,8 @@ pub(super) fn prevent_retry(mut response: Response<Body>) -> Response<Body> {
     }
     let mut trailers = std::mem::take(headers);
     trailers.remove(CONTENT_LENGTH);
+    // etcd's errors state no outcome, and the Rust client resends only after this trailer.
+    trailers.insert("quorate-outcome", HeaderValue::from_static("unknown"));
     headers.extend(trailers.remove(CONTENT_TYPE).map(|value| (CONTENT_TYPE, value)));
     // This makes the Rust client read the trailers before it decides on a resend.
     headers.insert("quorate-complete", 1.into());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{FutureExt, TryFutureExt};
 use http::{HeaderValue, Request, Response};
 use quorate_api::v1::error_detail::Kind;
 use quorate_api::{grpc_timeout, overloaded, status_with_detail, v1};
@@ -59,18 +60,29 @@ impl Forwarder {
     }
 
     /// No handler sees the header, so none passes it on to a call of its own.
+    ///
+    /// Every response to a call with the header is protected from a mesh's retry, whichever replica serves it. Other
+    /// callers keep their errors in the headers: Rust clients before 0.7.0 and the proxy look for them there.
     #[must_use]
     pub fn call(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        let Some(target) = request.headers_mut().remove(HEADER).as_ref().map(parse) else {
+        let Some(header) = request.headers_mut().remove(HEADER) else {
             return self.0.routes.call(request);
         };
+        Box::pin(self.call_at(parse(&header), request).map(prevent_retry))
+    }
+
+    fn call_at(
+        &self,
+        target: Result<Target, Status>,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
         if matches!(target, Ok(Target::Node(node)) if self.0.replica.identity().is_none_or(|(_, own)| own == node))
         {
             return self.0.routes.call(request);
         }
         let inner = Arc::clone(&self.0);
         let forwarding = async move { inner.forward(target?, request).await };
-        Box::pin(async { prevent_retry(forwarding.await.unwrap_or_else(Status::into_http)) })
+        Box::pin(forwarding.unwrap_or_else(Status::into_http))
     }
 }
 
