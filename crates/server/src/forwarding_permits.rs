@@ -1,9 +1,10 @@
 //! Limits the calls that a replica forwards at once, and shares that limit between the clients' connections.
+//! Also limits the bytes of the calls that wait for their target.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::limits::FORWARDED_CALLS_MAX;
+use crate::limits::{FORWARDED_CALLS_MAX, FORWARDED_WAITING_BYTES_MAX};
 
 /// Cheap to clone.
 #[derive(Clone, Default)]
@@ -12,12 +13,14 @@ pub(crate) struct ForwardingPermits(Arc<Mutex<Counts>>);
 #[derive(Default)]
 struct Counts {
     total: u32,
+    waiting_bytes: usize,
     by_connection: BTreeMap<u64, u32>,
 }
 
 pub(crate) struct ForwardingPermit {
     permits: ForwardingPermits,
     connection: u64,
+    waiting_bytes: usize,
 }
 
 impl ForwardingPermits {
@@ -34,6 +37,7 @@ impl ForwardingPermits {
         Ok(ForwardingPermit {
             permits: self.clone(),
             connection,
+            waiting_bytes: 0,
         })
     }
 
@@ -46,9 +50,29 @@ impl ForwardingPermits {
     }
 }
 
+impl ForwardingPermit {
+    /// Counts bytes that the call holds while it waits. Returns false, and counts nothing, if they exceed the limit.
+    pub(crate) fn add_waiting_bytes(&mut self, bytes: usize) -> bool {
+        let mut counts = self.permits.lock();
+        if bytes > FORWARDED_WAITING_BYTES_MAX - counts.waiting_bytes {
+            return false;
+        }
+        counts.waiting_bytes += bytes;
+        self.waiting_bytes += bytes;
+        true
+    }
+
+    pub(crate) fn end_wait(&mut self) {
+        if self.waiting_bytes > 0 {
+            self.permits.lock().waiting_bytes -= std::mem::take(&mut self.waiting_bytes);
+        }
+    }
+}
+
 impl Drop for ForwardingPermit {
     fn drop(&mut self) {
         let mut counts = self.permits.lock();
+        counts.waiting_bytes -= self.waiting_bytes;
         counts.total -= 1;
         if let Some(held @ 2..) = counts.by_connection.remove(&self.connection) {
             counts.by_connection.insert(self.connection, held - 1);
@@ -71,5 +95,17 @@ mod tests {
         drop((leaked, single_calls));
         assert_eq!(permits.in_use(), 0);
         assert!(permits.lock().by_connection.is_empty());
+    }
+
+    #[test]
+    fn waiting_bytes_are_released_once_when_the_wait_or_the_call_ends() {
+        let permits = ForwardingPermits::default();
+        let [mut first, mut second] = [1, 2].map(|connection| permits.acquire(connection).unwrap());
+        assert!(first.add_waiting_bytes(FORWARDED_WAITING_BYTES_MAX - 1));
+        assert!(!second.add_waiting_bytes(2) && second.add_waiting_bytes(1));
+        first.end_wait();
+        assert!(second.add_waiting_bytes(2));
+        drop((first, second));
+        assert_eq!(permits.lock().waiting_bytes, 0);
     }
 }

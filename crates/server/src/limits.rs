@@ -18,6 +18,8 @@ pub const TUNNEL_DIAL_TIMEOUT: Duration = Duration::from_secs(20);
 pub const TUNNEL_LINGER: Duration = Duration::from_millis(250);
 /// The maximum number of calls and streams that a replica forwards at once; further ones are rejected as overloaded.
 pub const FORWARDED_CALLS_MAX: u32 = 16_384;
+/// The memory budget for the requests of those calls that wait for a leader or a connection. It equals that of writes.
+pub const FORWARDED_WAITING_BYTES_MAX: usize = quorate_types::limits::PROPOSAL_BYTES_IN_FLIGHT_MAX;
 /// The maximum number of concurrent calls on one connection; further ones are rejected as overloaded.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// A client that connects has this long to send the HTTP/2 preface, or to begin an HTTP/1 request.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
+use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt, stream};
 use quorate::{Caller, StoreError};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
@@ -13,7 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::cluster::{Cluster, WAIT, put, soon};
+use crate::cluster::{Cluster, LONG, WAIT, put, soon};
 use crate::echo::{self, call};
 
 fn with_header<T>(name: &'static str, value: &str, message: T) -> Request<T> {
@@ -205,6 +206,55 @@ async fn an_unknown_outcome_is_in_the_trailers_for_each_form_of_the_header_at_ea
     let request = Request::new(stream::iter([String::new()]));
     let response = open(cluster.channel(leader), "/test.Echo/Unary", request).await;
     assert_eq!(outcome(&response.unwrap_err()), "unknown");
+}
+
+#[tokio::test]
+async fn calls_that_wait_for_a_leader_share_one_budget_and_arrive_whole() {
+    const BYTES: usize = 500 << 10;
+    const CALLS: usize = 150;
+    let service = echo::service(|_, text: String| async move { Ok(Response::new(text.len().to_string())) });
+    let mut cluster = Cluster::start(3, |_, builder| builder.leader_service(service.clone())).await;
+    let leader = cluster.leader().await;
+    let (survivor, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    for stopped in [third, leader] {
+        cluster.running[stopped].take().unwrap().shutdown().await;
+    }
+    let channels = [(); 3].map(|()| cluster.channel(survivor));
+    let send = |number: usize, bytes: usize| {
+        let mut request = to_leader("x".repeat(bytes));
+        request.set_timeout(LONG);
+        tokio::spawn(call(channels[number % 3].clone(), request))
+    };
+    // This call is longer than what a replica reads while it waits.
+    let long = send(0, 3 * BYTES);
+    WAIT.until("the waiting call", async || {
+        let page = cluster.http_get(survivor, "/metrics").await;
+        page.contains("\nquorate_forwarded_calls 1\n")
+    })
+    .await;
+    let mut calls = FuturesUnordered::from_iter((0..CALLS).map(|number| send(number, BYTES)));
+    let beyond_budget = CALLS - (64 << 20) / BYTES;
+    for _ in 0..beyond_budget {
+        let error = soon(calls.next()).await.unwrap().unwrap().unwrap_err();
+        assert_eq!(
+            (error.code(), outcome(&error)),
+            (Code::ResourceExhausted, "not-executed")
+        );
+    }
+
+    cluster.running[third] = Some(cluster.builders[third].clone().start().await.unwrap());
+    assert_eq!(soon(long).await.unwrap().unwrap(), (3 * BYTES).to_string());
+    let mut served = 0;
+    while let Some(result) = soon(calls.next()).await {
+        match result.unwrap() {
+            Ok(length) => {
+                assert_eq!(length, BYTES.to_string());
+                served += 1;
+            }
+            Err(error) => assert_eq!(error.code(), Code::ResourceExhausted, "{error}"),
+        }
+    }
+    assert!(served > 0);
 }
 
 #[tokio::test]

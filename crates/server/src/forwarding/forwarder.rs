@@ -1,5 +1,6 @@
 //! Decides which replica serves a call.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +17,10 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::envelope;
+use super::envelope::{self, FromProgram};
 use super::exchange::{exchange, not_executed, prevent_retry};
 use super::links::{Link, Links};
+use super::read_ahead;
 use crate::forwarding_permits::ForwardingPermit;
 use crate::lifecycle::Lifecycle;
 use crate::limits::FORWARDED_CALLS_MAX;
@@ -93,10 +95,23 @@ impl Inner {
         // The client gets the reason before its own timeout.
         let wait = call_timeout.map_or(WAIT_DEFAULT, |limit| limit.mul_f64(0.9).min(WAIT_MAX));
         let mut why = "no leader is known".to_owned();
-        let found = self
-            .stopping
-            .run_until_cancelled(timeout(wait, self.find(target, &mut why)))
-            .await;
+        let (found, permit) = {
+            let finding = timeout(wait, self.find(target, &mut why));
+            let mut finding = pin!(self.stopping.run_until_cancelled(finding));
+            match finding.as_mut().now_or_never() {
+                Some(found) => (found, None),
+                None => {
+                    let mut permit = self.admit(request.extensions().get())?;
+                    // The program's own requests are in its memory anyway.
+                    let found = if request.extensions().get::<FromProgram>().is_some() {
+                        finding.await
+                    } else {
+                        read_ahead::while_waiting(request.body_mut(), &mut permit, finding).await?
+                    };
+                    (found, Some(permit))
+                }
+            }
+        };
         let found = found.ok_or_else(|| not_executed("this replica is stopping"))?;
         let found = found.map_err(|_| not_executed(&why))??;
         if let Some(call_timeout) = call_timeout {
@@ -107,9 +122,10 @@ impl Inner {
                 .extend(shortened.into_parts().0.into_headers());
         }
         let Some((node, link)) = found else {
+            drop(permit);
             return Ok(self.routes.call(request).await);
         };
-        let permit = self.admit(request.extensions().get())?;
+        let permit = permit.map_or_else(|| self.admit(request.extensions().get()), Ok)?;
         envelope::seal(&mut request).ok_or_else(|| Status::unimplemented("the method's name is too long"))?;
         exchange(link, request, permit, self.wait_for_cut(target, node)).await
     }

@@ -7,6 +7,7 @@ mod envelope;
 mod exchange;
 mod forwarder;
 mod links;
+mod read_ahead;
 mod receiver;
 
 pub use envelope::FromProgram;

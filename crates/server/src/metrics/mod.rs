@@ -39,7 +39,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     ));
     families.push(Family::gauge(
         "quorate_forwarded_calls",
-        "Open calls and streams that this replica forwards to another replica",
+        "Open calls and streams that this replica forwards to another replica, or that wait for one",
         f64::from(routes.forwarding_permits.in_use()),
     ));
     families.extend(process::families());
