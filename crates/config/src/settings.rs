@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_etcd::LeasePolicy;
 use quorate_etcd::limits::REQUEST_BYTES_CEILING;
+use quorate_etcd::{EtcdVersion, LeasePolicy};
 use quorate_replica::{AutoCompaction, MemberConfig, Profile, SnapshotEvery};
 use quorate_tls::ReplicaFiles;
 
@@ -82,6 +82,8 @@ pub struct Settings {
     pub request_bytes_max: usize,
     /// `etcdctl snapshot save` gets a file that etcd's tools can read too.
     pub etcd_snapshots: bool,
+    /// The etcd version that clients see.
+    pub etcd_version: EtcdVersion,
     /// The time between progress notifications of an idle watch.
     pub watch_progress_interval: Duration,
     /// Zero turns the log of slow requests off.
@@ -248,6 +250,7 @@ impl Settings {
             kv_quota_bytes: Some(values.parse("quota-backend-bytes", value::bytes)?)
                 .filter(|&bytes| bytes > 0),
             etcd_snapshots: values.parse("etcd-snapshots", boolean)?,
+            etcd_version: values.parse("etcd-version", value::etcd_version)?,
             txn_ops_max: values.parse("max-txn-ops", |text| number(text, 1..=TXN_OPS_CEILING))? as usize,
             request_bytes_max: values.parse("max-request-bytes", |text| {
                 match usize::try_from(value::bytes(text)?) {
@@ -402,6 +405,7 @@ mod tests {
         let settings = with_replicas("").unwrap();
         assert_eq!(settings.profile, Profile::default());
         assert_eq!(settings.leases, LeasePolicy::default());
+        assert_eq!(settings.etcd_version, EtcdVersion::default());
         assert_eq!(settings.snapshot, SnapshotEvery::default());
         assert_eq!(settings.txn_ops_max, quorate_etcd::limits::TXN_OPS_MAX);
         assert_eq!(settings.bind, None);

@@ -136,6 +136,8 @@ pub const SETTINGS: &[Setting] = &[
     setting("etcd-snapshots", "BOOL", Some("false"),
         "`etcdctl snapshot save` gets a file that etcdutl can verify and restore too, of about twice the \
          size. With etcd's flags, the default is true"),
+    setting("etcd-version", "VERSION", Some("3.6"),
+        "The etcd version that the replica reports, `3.5` or `3.6`. It changes no behaviour"),
     setting("max-txn-ops", "N", Some("128"),
         "Maximum number of operations in an etcd transaction, up to 65536"),
     setting("max-request-bytes", "SIZE", Some("1572864"),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use fundu::{CustomDurationParser, CustomTimeUnit, TimeUnit};
+use quorate_etcd::EtcdVersion;
 use quorate_replica::Profile;
 use quorate_types::text::truncate;
 
@@ -58,6 +59,15 @@ pub(crate) fn keyword(text: &str, choices: [&'static str; 2]) -> Result<&'static
 pub fn profile(text: &str) -> Result<Profile, String> {
     let profile = text.trim().to_ascii_lowercase().parse();
     profile.map_err(|_| "choose lan, zone or region".to_owned())
+}
+
+/// Parses the etcd version to report.
+pub fn etcd_version(text: &str) -> Result<EtcdVersion, String> {
+    match text.trim() {
+        "3.5" => Ok(EtcdVersion::V3_5),
+        "3.6" => Ok(EtcdVersion::V3_6),
+        _ => Err("choose 3.5 or 3.6".to_owned()),
+    }
 }
 
 /// Parses a whole number. `20,000` and `20.000` are rejected, because their meaning depends on the country.

@@ -15,7 +15,7 @@
 //! | Services | `kv`, `watch`, `lease`, `cluster`, `maintenance`, `proxy_calls` |
 //! | Shared by the services | `auth` (also a service), `large_response`, `standby`, and `gate`, which sends clients away from a cut-off replica |
 //! | Interface to the replica | `replica_api`, `admin_api`, `snapshot_file` |
-//! | Messages and errors, without I/O | `convert`, `error`, `rejection` |
+//! | Messages and errors, without I/O | `convert`, `error`, `rejection`, `version` |
 //! | Request headers and limits | `deadline`, `require_leader`, `proxy`, `limits` |
 //!
 //! The differences from etcd are listed in docs/etcd/compatibility.md.
@@ -51,11 +51,11 @@ mod snapshot_file;
 mod standby;
 #[cfg(test)]
 mod testing;
+mod version;
 mod watch;
 
 pub use auth::TokenChecker;
 pub use concurrency::queue::{Enqueued, Queue, QueueEntry};
-pub use convert::maintenance::ETCD_RELEASE;
 pub use convert::member::Scheme;
 pub use error::from_internal_call;
 pub use go_client::GoLogin;
@@ -63,3 +63,4 @@ pub use lease::policy::{LeasePolicy, LeasePolicyError, ORPHAN_GRACE_MIN};
 pub use rejection::Denied;
 pub use routes::routes;
 pub use settings::Settings;
+pub use version::{ETCD_RELEASE, EtcdVersion};

@@ -35,6 +35,7 @@ use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
 use crate::rejection::{AdminError, Denied};
 use crate::rescue;
 use crate::snapshot_file::SnapshotFile;
+use crate::version::EtcdVersion;
 
 pub(crate) struct Maintenance<R> {
     replica: R,
@@ -42,6 +43,7 @@ pub(crate) struct Maintenance<R> {
     hash_permits: Arc<Semaphore>,
     snapshot_permits: Arc<Semaphore>,
     etcd_snapshots: bool,
+    version: EtcdVersion,
 }
 
 impl<R: AdminApi> Maintenance<R> {
@@ -52,11 +54,17 @@ impl<R: AdminApi> Maintenance<R> {
             hash_permits: Arc::new(Semaphore::new(HASHES_MAX)),
             snapshot_permits: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
             etcd_snapshots: false,
+            version: EtcdVersion::default(),
         }
     }
 
     pub(crate) fn with_etcd_snapshots(mut self, enabled: bool) -> Self {
         self.etcd_snapshots = enabled;
+        self
+    }
+
+    pub(crate) fn with_version(mut self, version: EtcdVersion) -> Self {
+        self.version = version;
         self
     }
 
@@ -159,7 +167,8 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
         let image = self.replica.local_image()?;
         let header = self.replica.header(image.kv_revision());
         let alarms = self.active_alarms(&image);
-        let status = convert::status(header, &self.replica.space(), &alarms, self.replica.raft_status());
+        let space = self.replica.space();
+        let status = convert::status(header, self.version, &space, &alarms, self.replica.raft_status());
         Ok(Response::new(status))
     }
 

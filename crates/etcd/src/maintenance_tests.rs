@@ -46,7 +46,7 @@ async fn status_reports_the_replicas_state() {
     assert!(status.raft_index >= status.raft_applied_index && status.raft_applied_index > 0);
     assert!(status.db_size > 0 && status.db_size == status.db_size_in_use);
     assert!(
-        status.version.starts_with("3.5.") && status.errors.is_empty(),
+        status.version.starts_with("3.6.") && status.errors.is_empty(),
         "{status:?}"
     );
 

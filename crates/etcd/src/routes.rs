@@ -82,7 +82,8 @@ pub fn routes(
         list_access: cluster::MemberListAccess::new(settings.open_member_list),
     };
     let maintenance = maintenance::Maintenance::new(replica.clone(), guard.clone())
-        .with_etcd_snapshots(settings.etcd_snapshots);
+        .with_etcd_snapshots(settings.etcd_snapshots)
+        .with_version(settings.version);
     let auth = auth::Auth::new(replica.clone(), guard.clone(), tasks.clone(), hashing.clone());
     let lock = lock::Lock(Arc::clone(&queues));
     let election = election::Election(queues);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::lease::policy::LeasePolicy;
 use crate::limits;
+use crate::version::EtcdVersion;
 
 /// The configurable settings of the etcd API. The defaults match etcd's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct Settings {
     pub open_member_list: bool,
     /// Whether `Snapshot` sends a file that etcd's tools can read too.
     pub etcd_snapshots: bool,
+    /// The version that `Status` reports.
+    pub version: EtcdVersion,
 }
 
 impl Settings {
@@ -43,6 +46,7 @@ impl Default for Settings {
             watch_progress_every: limits::WATCH_PROGRESS_EVERY,
             open_member_list: false,
             etcd_snapshots: false,
+            version: EtcdVersion::default(),
         }
     }
 }

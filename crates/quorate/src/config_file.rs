@@ -45,6 +45,7 @@ impl Builder {
             .client_cert_user(settings.client_cert_user)
             .open_member_list(settings.open_member_list) // Allow `MemberList` without a login.
             .etcd_snapshots(settings.etcd_snapshots)
+            .etcd_version(settings.etcd_version)
             .auth_token_ttl(settings.token_ttl)
             .profile(settings.profile)
             .leader_silence_min(settings.leader_silence_min)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::stream::{self, Stream};
-use quorate_etcd::LeasePolicy;
+use quorate_etcd::{EtcdVersion, LeasePolicy};
 use quorate_host::{BoxFuture, Clock, Network};
 use quorate_replica::{AutoCompaction, Fault, Leadership, MemberConfig, Profile, Replica, SnapshotEvery};
 use quorate_server::Keepalive;
@@ -316,6 +316,12 @@ impl Builder {
     /// the size. The default is false.
     pub fn etcd_snapshots(mut self, enabled: bool) -> Self {
         self.0.etcd.etcd_snapshots = enabled;
+        self
+    }
+
+    /// Sets the etcd version that this replica reports to clients. The default is 3.6.
+    pub fn etcd_version(mut self, version: EtcdVersion) -> Self {
+        self.0.etcd.version = version;
         self
     }
 

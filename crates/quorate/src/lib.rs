@@ -172,7 +172,7 @@ pub mod recovery {
 
 pub use quorate_client::v1::{PoolItem, PoolPolicy};
 pub use quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX};
-pub use quorate_etcd::{ETCD_RELEASE, LeasePolicy, LeasePolicyError};
+pub use quorate_etcd::{ETCD_RELEASE, EtcdVersion, LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_machine::ResourceChange;
 pub use quorate_replica::{

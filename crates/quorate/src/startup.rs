@@ -185,7 +185,7 @@ impl StartOptions {
         let requests = Arc::new(RequestLog::new(self.request_log));
         let environment = Environment {
             requests: Arc::clone(&requests),
-            etcd_version: quorate_etcd::ETCD_RELEASE,
+            etcd_version: self.etcd.version.release(),
             etcd_message_bytes_max: self.etcd.message_bytes_max(),
             json_gateway: self.json_gateway,
             flush_times: Box::new(move || stats_store.stats().flush_times),

@@ -9,10 +9,7 @@ use quorate_types::{Index, NodeId};
 
 use super::{alarm, to_i64};
 use crate::rejection::{AdminError, BadRequest};
-
-/// The etcd version that this API reports. Clients compare it to detect features. Quorate's own version
-/// appears in `quorate status`, in `/status.json` and in snapshots.
-pub const ETCD_RELEASE: &str = "3.5.33";
+use crate::version::EtcdVersion;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RaftStatus {
@@ -27,6 +24,7 @@ pub(crate) struct RaftStatus {
 
 pub(crate) fn status(
     header: ResponseHeader,
+    version: EtcdVersion,
     space: &KvSpace,
     alarms: &[KvAlarm],
     raft_status: RaftStatus,
@@ -40,7 +38,7 @@ pub(crate) fn status(
         .is_none()
         .then(|| "etcdserver: no leader".to_owned());
     StatusResponse {
-        version: ETCD_RELEASE.to_owned(),
+        version: version.release().to_owned(),
         db_size: bytes,
         db_size_in_use: bytes,
         leader: raft_status.leader.map_or(0, |leader| leader.0),
@@ -133,14 +131,17 @@ mod tests {
             db_size_quota: 5_000,
             downgrade_info: None,
         };
-        assert_eq!(status(header(), &BELOW_QUOTA, &[], raft_status), want);
+        assert_eq!(
+            status(header(), EtcdVersion::V3_5, &BELOW_QUOTA, &[], raft_status),
+            want
+        );
         let faulty = RaftStatus {
             fault: Some("the disk failed".to_owned()),
             ..RaftStatus::default()
         };
         let alarms = [(KvAlarmKind::NoSpace, 2), (KvAlarmKind::Corrupt, 0)]
             .map(|(kind, member)| KvAlarm { kind, member });
-        let response = status(header(), &FULL, &alarms, faulty);
+        let response = status(header(), EtcdVersion::V3_5, &FULL, &alarms, faulty);
         assert_eq!(
             response.errors,
             [
@@ -159,7 +160,7 @@ mod tests {
                 taken_bytes,
                 ..BELOW_QUOTA
             };
-            let status = status(header(), &space, &[], RaftStatus::default());
+            let status = status(header(), EtcdVersion::V3_5, &space, &[], RaftStatus::default());
             assert_eq!((status.db_size, status.db_size_in_use), (want, want));
         }
     }

@@ -45,6 +45,28 @@ async fn the_gateway_accepts_alternative_json_encodings_and_large_headers() {
     }
 }
 
+#[test]
+fn a_setting_chooses_the_reported_etcd_version() {
+    for (variable, minor) in [("", "3.6"), ("QUORATE_ETCD_VERSION=3.5", "3.5")] {
+        let [clients, peers] = unused_ports();
+        let host = EtcdHost::new();
+        let _member = host
+            .start(&format!("{variable} {}", url_flags(clients, peers)))
+            .ready();
+        for (line, body, field) in [
+            ("GET /version", "", "etcdserver"),
+            ("GET /version", "", "etcdcluster"),
+            ("POST /v3/maintenance/status", "{}", "version"),
+        ] {
+            let response = request(clients, line, "", body);
+            assert!(
+                response.contains(&format!(r#""{field}":"{minor}."#)),
+                "{response}"
+            );
+        }
+    }
+}
+
 #[tokio::test]
 async fn the_metrics_port_honors_the_accept_header_and_serves_etcd_health_probes() {
     let [clients, peers, metrics] = unused_ports();
@@ -68,7 +90,7 @@ async fn the_metrics_port_honors_the_accept_header_and_serves_etcd_health_probes
     for sample in [
         "etcd_mvcc_put_total 2",
         "etcd_debugging_mvcc_watcher_total 1",
-        "etcd_cluster_version{cluster_version=\"3.5\"} 1",
+        "etcd_cluster_version{cluster_version=\"3.6\"} 1",
     ] {
         let scrape = || request(metrics, "GET /metrics", "", "");
         WAIT.until(sample, async || scrape().lines().any(|line| line == sample))
