@@ -19,7 +19,7 @@ const compactionPeriod = time.Second
 
 func init() {
 	// With etcd's 200 ms, few calls would outlast a failover and return a result to check.
-	traffic.RequestTimeout = time.Second
+	traffic.RequestTimeout = 2 * time.Second
 }
 
 func (s Setup) traffic() (pattern traffic.Traffic, prefix string) {
@@ -62,6 +62,8 @@ func startTraffic(setup Setup, endpoints []string) (*load, error) {
 
 	pattern, prefix := setup.traffic()
 	profile, watchProfile := traffic.KeyValueMedium, traffic.WatchDefault
+	// These clients also read, and each concurrent read can double the search for a linearization.
+	watchProfile.MemberClientCount, watchProfile.ClusterClientCount = 2, 1
 	limiter := rate.NewLimiter(rate.Limit(profile.MaximalQPS), profile.MemberClientCount)
 	keys, storage := traffic.NewKeyStore(10, prefix), traffic.NewKubernetesStorage()
 	l.startSharedStreams(prefix)
