@@ -1,12 +1,13 @@
 """Causes each critical alert in real replicas, and checks that no other one fires. `tests/full alerts` calls this.
 
-    PYTHONPATH=../launcher unshare -n python scenarios.py QUORATE_BINARY [SCENARIO...]
+    PYTHONPATH=../launcher unshare -nm python scenarios.py QUORATE_BINARY [SCENARIO...]
 
-It changes the firewall, so it needs a network namespace of its own.
+It changes the firewall and mounts a volume, so it needs network and mount namespaces of its own.
 """
 
 import base64
 import json
+import shutil
 import signal
 import subprocess
 import sys
@@ -199,6 +200,31 @@ def full_memory(binary, expected):
         deleted = json.loads(cluster.fetch("a", "/v3/kv/deleterange", {"key": encode(b"key"), "range_end": encode(b"kez")}))
         cluster.fetch("a", "/v3/kv/compaction", {"revision": deleted["header"]["revision"]})
         prometheus.wait_until_clear()
+
+
+@contextmanager
+def small_volume(path, mib):
+    path.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m,mode=700", "volume", path], check=True)
+    try:
+        yield path
+    finally:
+        subprocess.run(["umount", "--lazy", path], check=True)
+
+
+@raises("QuorateDiskAlarm")
+def full_disk(binary, expected):
+    with Cluster([binary, "serve"], on_loopback("a")) as cluster, small_volume(cluster.directory / "a", 64) as volume:
+        cluster.form()
+        with monitor(addresses(cluster), expected=expected) as prometheus:
+            # This leaves less than the replica wants, and more than it must have.
+            (volume / "first").write_bytes(bytes(shutil.disk_usage(volume).free - 8 * MIB))
+            prometheus.wait_until('ALERTS{alertname="QuorateDiskSpaceLow"} and on () quorate_disk_alarm == 0')
+            (volume / "second").write_bytes(bytes(7 * MIB))
+            prometheus.wait_until_firing("QuorateDiskAlarm")
+            (volume / "first").unlink()
+            prometheus.wait_until_clear()
+            prometheus.wait_until('absent(ALERTS{alertname="QuorateDiskSpaceLow"})')
 
 
 @raises("QuorateProxyNotReady", "QuorateProxyClusterChanged")
