@@ -6,6 +6,7 @@ It changes the firewall and mounts a volume, so it needs network and mount names
 """
 
 import base64
+import itertools
 import json
 import shutil
 import signal
@@ -18,7 +19,7 @@ from contextlib import contextmanager
 
 import metric_names
 from launcher import HOST, Cluster, fetch, free_port, on_loopback, wait_for
-from prometheus import is_critical, monitor, rule_groups, rules_of
+from prometheus import TIMEOUT_SECONDS, is_critical, monitor, rule_groups, rules_of
 
 # Each scenario, and the critical alerts that it must raise.
 SCENARIOS = {}
@@ -190,13 +191,17 @@ def full_memory(binary, expected):
     members["a"].wrapper = ["unshare", "--mount", "sh", "-c", show_limit, "sh"]
     # The default quota would reject the puts before the memory is short.
     with running(binary, members, quota_backend_bytes="1GiB") as cluster, monitor(addresses(cluster), expected=expected) as prometheus:
-        for number in range(limit_mib):
+        keys = (b"key%d" % number for number in itertools.count())
+
+        # The first alarm can clear when the replica frees its buffers. So the client keeps writing, as a real one would.
+        def put_and_check():
             try:
-                cluster.fetch("a", "/v3/kv/put", {"key": encode(b"key%d" % number), "value": encode(bytes(MIB))})
+                cluster.fetch("a", "/v3/kv/put", {"key": encode(next(keys)), "value": encode(bytes(MIB))})
             except urllib.error.HTTPError as error:
                 assert b"database space exceeded" in error.read()
-                break
-        prometheus.wait_until_firing("QuorateMemoryAlarm")
+            return "QuorateMemoryAlarm" in prometheus.fired()
+
+        wait_for("the memory alert", put_and_check, timeout=TIMEOUT_SECONDS, pause=0.5)
         deleted = json.loads(cluster.fetch("a", "/v3/kv/deleterange", {"key": encode(b"key"), "range_end": encode(b"kez")}))
         cluster.fetch("a", "/v3/kv/compaction", {"revision": deleted["header"]["revision"]})
         prometheus.wait_until_clear()
