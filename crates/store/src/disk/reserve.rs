@@ -15,8 +15,10 @@ use crate::error::is_full;
 use crate::limits::disk_margin;
 
 pub(super) const RESERVE_FILE: &str = "RESERVE";
-/// Enough for `IDENTITY`, sled, and the file system's own records.
-const METADATA_BYTES: u64 = 256 * 1024;
+/// Enough for `IDENTITY` and sled, which writes whole segments of 512 KiB.
+pub(super) const METADATA_BYTES: u64 = 2 * 1024 * 1024;
+/// The file system's own records of a write.
+const OVERHEAD_BYTES: u64 = 128 * 1024;
 /// Released space stays free for this long, so that the write that needs it can take it.
 const REFILL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -53,7 +55,7 @@ impl Reserve {
         if root.join(RESERVE_FILE).exists()
             && let Ok(reserve) = Self::open(root)
         {
-            reserve.make_room(0);
+            reserve.make_room(METADATA_BYTES);
         }
     }
 
@@ -74,10 +76,10 @@ impl Reserve {
         })
     }
 
-    /// Releases what the volume lacks for `bytes` and the metadata.
+    /// Releases what the volume lacks for a write of `bytes`.
     pub(super) fn make_room(&self, bytes: u64) {
         let free = self.volume().map_or(u64::MAX, |volume| volume.free);
-        if let Some(missing) = (bytes + METADATA_BYTES).checked_sub(free) {
+        if let Some(missing) = (bytes + OVERHEAD_BYTES).checked_sub(free) {
             self.release(missing);
         }
     }

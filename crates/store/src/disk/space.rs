@@ -10,7 +10,7 @@ use std::{io, thread};
 
 use tokio::sync::watch;
 
-use super::reserve::{Reserve, VolumeSize};
+use super::reserve::{METADATA_BYTES, Reserve, VolumeSize};
 use crate::error::is_full;
 use crate::limits::disk_margin;
 use crate::log_queue::LogQueue;
@@ -116,7 +116,7 @@ impl Space {
     /// Call this before a write to sled, which cannot be repeated.
     pub(super) fn make_room_for_metadata(&self) {
         if let Some(shared) = &self.0 {
-            shared.reserve.make_room(0);
+            shared.reserve.make_room(METADATA_BYTES);
         }
     }
 
