@@ -302,7 +302,7 @@ fn puts_fill_all(volume: fn(u32) -> Volume) {
         let mut writer = Writer::new(cluster);
         for _ in 0..2 {
             writer.put_until_rejected(0, LARGE).await;
-            assert!(writer.acknowledged.len() * LARGE > 25 << 20, "rejected too early");
+            assert!(writer.acknowledged.len() * LARGE > 12 << 20, "rejected too early");
             let leader = cluster.leader().await;
             kill(cluster, leader).await;
             let next = cluster
@@ -329,12 +329,12 @@ fn catch_up(volume: fn(u32) -> Volume) {
         let behind = cluster.hosts_except(&[leader])[0];
         let others = cluster.hosts_except(&[behind]);
         kill(cluster, behind).await;
-        writer.put_many(leader, LARGE, 320).await;
+        writer.put_many(leader, LARGE, 160).await;
         for host in &others {
             let mut maintenance = MaintenanceClient::new(cluster.channel(*host));
             maintenance.defragment(DefragmentRequest {}).await.unwrap();
         }
-        // The snapshot has 40 MiB.
+        // The snapshot has 40 MiB, because the history repeats the values.
         volumes[behind].fill_except(24);
         cluster.processes()[behind].start().unwrap();
         WAIT.until("the replica starts", async || cluster.try_status(behind).await)

@@ -181,6 +181,12 @@ impl Machine {
         memory::state_bytes(&self.state)
     }
 
+    /// Roughly the size of a snapshot, if the values are large. Small rows take several times less.
+    #[doc(hidden)]
+    pub fn estimated_snapshot_bytes(&self) -> u64 {
+        self.state_bytes() + self.state.kv.recent_row_bytes()
+    }
+
     /// Copies a few rows to new allocations, and returns where to continue. The caller can do this at any time
     /// between entries.
     pub fn defragment(&mut self, cursor: &DefragmentCursor) -> Option<DefragmentCursor> {

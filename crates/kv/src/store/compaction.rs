@@ -48,6 +48,11 @@ impl Compaction {
         self.written.obsolete_bytes - self.compacted.obsolete_bytes
     }
 
+    /// The size of the changes since the last compaction.
+    pub(crate) fn history_bytes(&self) -> u64 {
+        (self.written.history_bytes - self.compacted.history_bytes) as u64
+    }
+
     /// Adds the newest change set to the totals.
     pub(crate) fn record(&mut self, set: &ChangeSet) {
         self.written.add(set);

@@ -113,6 +113,11 @@ impl KvStore {
         memory::current_bytes(&self.rows) + self.compaction.obsolete_bytes()
     }
 
+    /// At least the size of the current rows that were written since the last compaction. A snapshot holds those twice.
+    pub fn recent_row_bytes(&self) -> u64 {
+        self.compaction.history_bytes().min(self.rows.bytes())
+    }
+
     /// The oldest revision that can be read; 0 before the first compaction.
     pub fn compacted(&self) -> Revision {
         // The history's floor is the first revision after the compacted one.

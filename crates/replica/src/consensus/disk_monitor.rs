@@ -24,6 +24,8 @@ pub(super) struct DiskMonitor {
     usage: DiskUsage,
     /// The largest state since space was last reclaimed.
     state_max: u64,
+    /// The replica has been short since then. A deletion can end the shortage before its space has returned.
+    was_short: bool,
     /// When the last attempt failed, and [`Self::room`] at its start.
     failure: Option<(Instant, i128)>,
 }
@@ -63,6 +65,7 @@ impl DiskMonitor {
             state_max: consensus.store.stats().snapshot_bytes,
             consensus,
             usage: DiskUsage::default(),
+            was_short: false,
             failure: None,
         }
     }
@@ -105,7 +108,9 @@ impl DiskMonitor {
             disk,
             ..
         } = &self.consensus;
-        let state = applied_state.try_state_bytes().unwrap_or(self.usage.state);
+        let state = applied_state
+            .estimated_snapshot_bytes()
+            .unwrap_or(self.usage.state);
         self.state_max = self.state_max.max(state);
         self.usage = DiskUsage {
             store: store.stats(),
@@ -117,6 +122,7 @@ impl DiskMonitor {
         if self.usage.store.volume_bytes > 0 {
             let before = disk.verdict().unwrap_or_default();
             let verdict = self.usage.verdict(before);
+            self.was_short |= verdict.is_short;
             disk.verdict.store(Some(Arc::new(verdict)));
             if (before.is_low, before.is_short) != (verdict.is_low, verdict.is_short) {
                 match verdict.warning() {
@@ -163,7 +169,7 @@ impl DiskMonitor {
             at.elapsed() >= RETRY_AFTER || self.room() - room > i128::from(self.usage.margin() / 4)
         };
         self.usage.store.volume_bytes > 0
-            && self.usage.should_reclaim(self.consensus.disk.is_short())
+            && self.usage.should_reclaim(self.was_short)
             && self.failure.is_none_or(may_fit_now)
     }
 
@@ -187,7 +193,7 @@ impl DiskMonitor {
 
     fn record(&mut self, attempt: Attempt) {
         match &attempt.result {
-            Ok(()) => (self.state_max, self.failure) = (attempt.state, None),
+            Ok(()) => (self.state_max, self.was_short, self.failure) = (attempt.state, false, None),
             Err(error) => {
                 tracing::warn!(
                     error = format_error_chain(error),

@@ -185,9 +185,9 @@ impl AppliedState {
             .is_ok_and(|machine| !machine.has_compacted_history())
     }
 
-    /// The state's size in memory, unless that would wait for the machine's lock.
-    pub(crate) fn try_state_bytes(&self) -> Option<u64> {
-        Some(self.applied.machine.try_lock().ok()?.state_bytes())
+    /// `None` if this would wait for the machine's lock.
+    pub(crate) fn estimated_snapshot_bytes(&self) -> Option<u64> {
+        Some(self.applied.machine.try_lock().ok()?.estimated_snapshot_bytes())
     }
 
     /// Runs one step of a defragmentation, and returns where to continue. It waits until compacted history is

@@ -16,7 +16,7 @@ const LOG_MARGINS: u64 = 8;
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskUsage {
     pub(crate) store: StoreStats,
-    /// The state's size in memory.
+    /// The size of a snapshot as estimated from the state, which is far too high for small rows.
     pub(crate) state: u64,
     /// How much the state has shrunk since the replica last reclaimed space.
     pub(crate) deleted: u64,
@@ -27,18 +27,15 @@ impl DiskUsage {
         disk_margin(self.store.volume_bytes)
     }
 
-    fn stored(&self) -> u64 {
-        self.store.snapshot_bytes + self.store.log_bytes
-    }
-
-    /// An estimate. Small rows take several times less in a snapshot than in memory.
+    /// The most that the next snapshot should take. It can hold a value of the log twice, as a row and as a change.
     pub(crate) fn next_snapshot(&self) -> u64 {
-        self.state.min(self.stored())
+        self.state
+            .min(self.store.snapshot_bytes + 2 * self.store.log_bytes)
     }
 
-    /// Below this much free space, the replica frees its log early.
-    fn ample(&self) -> u64 {
-        2 * self.next_snapshot() + LOG_MARGINS * self.margin()
+    /// With less free space than this beside a `snapshot`, the replica frees its log early.
+    fn ample(&self, snapshot: u64) -> u64 {
+        2 * snapshot + LOG_MARGINS * self.margin()
     }
 
     /// Below this much free space, the replica is short. A shortage ends only half a margin later.
@@ -61,8 +58,12 @@ impl DiskUsage {
             };
         }
         // What the replica can free by itself is no reason to call an operator.
-        let reclaimable = self.stored() - self.next_snapshot();
-        let needed = self.ample().saturating_sub(reclaimable).max(self.minimum(true));
+        let stored = self.store.snapshot_bytes + self.store.log_bytes;
+        let kept = self.state.min(stored);
+        let needed = self
+            .ample(kept)
+            .saturating_sub(stored - kept)
+            .max(self.minimum(true));
         DiskVerdict {
             free,
             needed,
@@ -72,13 +73,12 @@ impl DiskUsage {
     }
 
     /// Whether a snapshot is due ahead of time. It rewrites the whole state, so it waits for a gain in proportion.
-    pub(crate) fn should_reclaim(&self, is_short: bool) -> bool {
+    pub(crate) fn should_reclaim(&self, was_short: bool) -> bool {
         let gain = self.store.log_bytes + self.deleted;
-        let is_worth_it = match is_short {
+        let is_tight = self.store.free_bytes < self.ample(self.next_snapshot());
+        let is_worth_it = match was_short {
             true => gain > self.margin() / 4,
-            false => {
-                self.store.free_bytes < self.ample() && gain > self.margin().max(self.next_snapshot() / 2)
-            }
+            false => is_tight && gain > self.margin().max(self.store.snapshot_bytes / 4),
         };
         is_worth_it && !self.store.has_unfinished_snapshot
     }
