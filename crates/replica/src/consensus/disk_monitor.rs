@@ -193,7 +193,11 @@ impl DiskMonitor {
 
     fn record(&mut self, attempt: Attempt) {
         match &attempt.result {
-            Ok(()) => (self.state_max, self.was_short, self.failure) = (attempt.state, false, None),
+            Ok(()) => {
+                (self.state_max, self.failure) = (attempt.state, None);
+                // Data may have been deleted after the snapshot began.
+                self.was_short = self.consensus.disk.is_short();
+            }
             Err(error) => {
                 tracing::warn!(
                     error = format_error_chain(error),
