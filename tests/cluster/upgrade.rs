@@ -17,7 +17,7 @@ use crate::support::{
 use crate::traffic::{Traffic, transfer};
 
 /// Each release, with its feature level (which gates new features, like etcd's cluster version).
-const RELEASES: [(&str, u32); 7] = [
+const RELEASES: [(&str, u32); 8] = [
     ("0.1.0", 7),
     ("0.2.0", 10),
     ("0.3.0", 10),
@@ -25,6 +25,7 @@ const RELEASES: [(&str, u32); 7] = [
     ("0.5.0", 13),
     ("0.6.0", 14),
     ("0.7.0", 14),
+    ("0.8.0", 14),
 ];
 /// Longer than any delay before a leader raises the feature level.
 const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);
