@@ -271,16 +271,17 @@ fn file_fills_all(volume: fn(u32) -> Volume) {
 }
 
 fn puts_fill_one(volume: fn(u32) -> Volume) {
-    let volumes = [256; 3].map(volume);
+    let volumes = [768; 3].map(volume);
     with_cluster(config_on(&volumes), async |cluster| {
         let (full, mut writer) = (cluster.leader().await, Writer::new(cluster));
         let other = cluster.hosts_except(&[full])[0];
         volumes[full].fill_except(16);
-        // These 50 MiB use up the volume and its reserve.
-        writer.put_many(other, LARGE, 400).await;
-        let log = || cluster.processes()[full].log();
-        WAIT.until("the log waits", async || log().contains("its reserve is used up"))
-            .await;
+        WAIT.until("the log waits for room", async || {
+            writer.put_many(other, LARGE, 10).await;
+            cluster.processes()[full].log().contains("its reserve is used up")
+        })
+        .await;
+        writer.put_many(other, LARGE, 10).await;
         let leader = cluster.ready(&cluster.hosts_except(&[full])).await;
         assert_ne!(leader, full);
 
