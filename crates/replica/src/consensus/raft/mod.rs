@@ -2,6 +2,7 @@
 
 pub(crate) mod catch_ups;
 pub(crate) mod config;
+mod dropped_snapshot;
 pub(crate) mod instance;
 pub(crate) mod log;
 pub(crate) mod membership;

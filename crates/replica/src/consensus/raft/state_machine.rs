@@ -19,10 +19,10 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::config::LOG_CHUNK_BYTES;
+use super::dropped_snapshot::no_snapshot;
 use super::membership::{self, MembershipError};
 use super::snapshot_policy::LogGrowth;
 use super::types::{self, Entry, EntryResult, LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use super::workarounds::dropped_snapshot::no_snapshot;
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::term::{LeaderTerm, LeaderTermChange};
 use crate::state::applied::AppliedState;

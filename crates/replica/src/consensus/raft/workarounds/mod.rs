@@ -7,7 +7,6 @@
 //! | A leader does not step down for a higher vote that names it | [`uncast_votes`] |
 //! | A new leader ignores where a voter's log ends, and bisects it | [`voter_log`] |
 //! | The log is purged by entry count only, and a peer that hangs prevents every purge | [`log_size`] |
-//! | A snapshot that fails stops Raft, even if the disk is only full | [`dropped_snapshot`] |
 //! | A proposer is not told when its entries are appended | [`submit`] |
 //! | A heartbeat's response waits whenever openraft waits for the disk | [`heartbeats`] |
 //! | The election timeout runs while a vote is synced | [`disk_waits`] |
@@ -19,13 +18,13 @@
 //! | Problem | Workaround |
 //! |---|---|
 //! | A release build does not check that a read of the log starts at the requested index | `limited_get_log_entries` in [`super::log`] |
+//! | A snapshot that fails stops Raft, even if the disk is only full | `raft::dropped_snapshot` |
 //! | A restart can forget the leader's lease, and any candidate can ask to bypass it | `failover::vote_gate` |
 //! | A leadership transfer cannot be cancelled, and ends only with an election | `failover::transfer` |
 //! | `initialize` makes every initial member campaign | `replica::bootstrap::first_entry` |
 
 pub(crate) mod commit_term;
 pub(crate) mod disk_waits;
-pub(crate) mod dropped_snapshot;
 pub(crate) mod heartbeats;
 pub(crate) mod log_reads;
 pub(crate) mod log_size;

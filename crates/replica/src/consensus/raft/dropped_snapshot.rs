@@ -8,10 +8,10 @@ use openraft::alias::SnapshotOf;
 use quorate_host::BoxFuture;
 use quorate_store::{Snapshot, SnapshotError, SnapshotId, SnapshotReader, StoreError};
 
-use crate::consensus::raft::types::{SnapshotMeta, TypeConfig};
+use super::types::{SnapshotMeta, TypeConfig};
 
 /// A result that covers no entry, so openraft purges nothing and asks again later.
-pub(crate) fn no_snapshot() -> SnapshotOf<TypeConfig, Box<dyn SnapshotReader>> {
+pub(super) fn no_snapshot() -> SnapshotOf<TypeConfig, Box<dyn SnapshotReader>> {
     let empty = Snapshot {
         id: SnapshotId {
             last: None,
