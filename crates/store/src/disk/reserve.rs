@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -33,11 +34,13 @@ pub(super) struct Reserve {
     file: File,
     /// Locked while the file changes its size.
     released_at: Mutex<Option<Instant>>,
+    /// The largest size that the file has had, also before this opening.
+    bytes_max: AtomicU64,
 }
 
 impl Reserve {
     /// Opens or creates the file. [`Self::refill`] gives it its size.
-    pub(super) fn open(root: &Path) -> io::Result<Self> {
+    pub(super) fn open(root: &Path, bytes_before: u64) -> io::Result<Self> {
         let file = permissions::open_or_create(&root.join(RESERVE_FILE))?;
         let found = file.metadata()?;
         // A sparse copy holds no space.
@@ -47,16 +50,19 @@ impl Reserve {
         Ok(Self {
             file,
             released_at: Mutex::default(),
+            bytes_max: AtomicU64::new(bytes_before),
         })
     }
 
-    /// Lets a directory on a full volume open. An error here would only hide the opening's own.
-    pub(super) fn make_room_to_open(root: &Path) {
-        if root.join(RESERVE_FILE).exists()
-            && let Ok(reserve) = Self::open(root)
-        {
-            reserve.make_room(METADATA_BYTES);
-        }
+    /// Lets a directory on a full volume open, and returns the size that the file had. An error here would only hide
+    /// the opening's own.
+    pub(super) fn make_room_to_open(root: &Path) -> u64 {
+        let Some(Ok(reserve)) = root.join(RESERVE_FILE).exists().then(|| Self::open(root, 0)) else {
+            return 0;
+        };
+        let bytes_before = reserve.bytes();
+        reserve.make_room(METADATA_BYTES);
+        bytes_before
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
@@ -93,15 +99,19 @@ impl Reserve {
         held > 0 && self.file.set_len(held.saturating_sub(bytes)).is_ok() && self.file.sync_all().is_ok()
     }
 
-    /// Grows the file to two margins, but to no more than stays free. Returns whether space was denied, as by a quota
-    /// that [`Self::volume`] does not show. `None` if it is too soon after a release.
+    /// Grows the file to two margins. It takes back what it has released, and beyond that leaves as much free as it holds.
+    /// Returns whether space was denied, as by a quota that [`Self::volume`] does not show. `None` if it is too soon after a release.
     pub(super) fn refill(&self) -> Option<bool> {
         let released_at = self.lock();
         if released_at.is_some_and(|at| at.elapsed() < REFILL_PAUSE) {
             return None;
         }
         let (volume, held) = (self.volume().unwrap_or_default(), self.bytes());
-        let wanted = (2 * disk_margin(volume.bytes)).min(volume.free.midpoint(held));
+        let bytes_max = self.bytes_max.fetch_max(held, Ordering::Relaxed);
+        let taken_back = bytes_max.min((held + volume.free).saturating_sub(OVERHEAD_BYTES));
+        let wanted = taken_back
+            .max(volume.free.midpoint(held))
+            .min(2 * disk_margin(volume.bytes));
         if wanted <= held {
             return Some(false);
         }

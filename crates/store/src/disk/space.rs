@@ -20,6 +20,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A write also needs its partial blocks, and the file system's own records.
 const WRITE_OVERHEAD_BYTES: u64 = 16 * 1024;
+/// One of sled's segments, for the record of the snapshot.
+const SMALL_SNAPSHOT_LEAVES_BYTES: u64 = 512 * 1024;
 /// A leader offers a rejected snapshot again well within this time.
 const REJECTION_TTL: Duration = Duration::from_secs(10);
 
@@ -106,7 +108,7 @@ impl Space {
             if !std::mem::replace(&mut has_waited, true) {
                 tracing::error!(
                     %error,
-                    "the disk is full and its reserve is used up, so this replica acknowledges nothing until you free space"
+                    "the disk is full and its reserve is used up, so this replica acknowledges nothing until you free space or inodes"
                 );
             }
             thread::sleep(RETRY_INTERVAL);
@@ -120,13 +122,17 @@ impl Space {
         }
     }
 
-    /// Fails if `bytes` more of a snapshot would leave too little for the log.
-    pub(super) fn check_snapshot_fits(&self, bytes: u64) -> io::Result<()> {
+    /// Fails if `bytes` more of a snapshot that has `written` bytes would leave too little for the log.
+    pub(super) fn check_snapshot_fits(&self, written: u64, bytes: u64) -> io::Result<()> {
         let Some(Shared { reserve, .. }) = self.0.as_deref() else {
             return Ok(());
         };
         let is_short = |volume: VolumeSize| {
-            volume.free.saturating_add(reserve.bytes()) < bytes.saturating_add(disk_margin(volume.bytes))
+            // A small snapshot need not leave a margin: it may be the only way out of a shortage.
+            let must_stay = (written + SMALL_SNAPSHOT_LEAVES_BYTES)
+                .saturating_add(bytes)
+                .min(disk_margin(volume.bytes));
+            volume.free.saturating_add(reserve.bytes()) < bytes.saturating_add(must_stay)
         };
         match reserve.volume().is_some_and(is_short) {
             true => Err(io::ErrorKind::StorageFull.into()),
@@ -134,9 +140,9 @@ impl Space {
         }
     }
 
-    /// Call this before writing `bytes` of a snapshot.
-    pub(super) fn make_room_for_snapshot(&self, bytes: u64) -> io::Result<()> {
-        self.check_snapshot_fits(bytes)?;
+    /// Call this before adding `bytes` to a snapshot that has `written` bytes.
+    pub(super) fn make_room_for_snapshot(&self, written: u64, bytes: u64) -> io::Result<()> {
+        self.check_snapshot_fits(written, bytes)?;
         if let Some(shared) = &self.0 {
             shared.reserve.make_room(bytes);
         }

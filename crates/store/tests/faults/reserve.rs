@@ -98,7 +98,9 @@ async fn assert_entries(store: &Arc<dyn Store>, count: u64) {
 }
 
 async fn waits_for_room() {
-    let device = LoopDevice::new(64).unwrap();
+    // Only root could use reserved blocks, and the reserve takes back only what `df` shows.
+    let mut device = LoopDevice::new(64).unwrap();
+    device.reserve_no_blocks_for_root();
     let store = open(&device).await;
     let (count, waiting) = use_up_reserve(&device, &store).await;
     assert_eq!(store.stats().free_bytes, 0);
@@ -108,11 +110,15 @@ async fn waits_for_room() {
     store.close().await;
     drop(store);
 
-    // The reserve also lets the store open on a full volume.
-    fill(&device.path().join("filler"));
-    let store = open(&device).await;
-    assert_entries(&store, count + 1).await;
-    store.close().await;
+    // The reserve also lets the store open on a full volume, and takes back what that has not used.
+    for _ in 0..3 {
+        fill(&device.path().join("filler"));
+        let store = open(&device).await;
+        let mut measurements = store.space_measurements().unwrap();
+        measurements.changed().await.unwrap();
+        assert_entries(&store, count + 1).await;
+        store.close().await;
+    }
 }
 
 async fn interrupted_wait() {
@@ -168,6 +174,12 @@ async fn snapshots() {
 
     fs::remove_file(device.path().join("filler")).unwrap();
     wait_for_reserve(&device).await;
+    // A small snapshot also fits when most of the reserve is gone.
+    let reserve = File::options()
+        .write(true)
+        .open(device.path().join("data/RESERVE"));
+    fill(&device.path().join("filler"));
+    reserve.unwrap().set_len(1 << 20).unwrap();
     fill(&device.path().join("filler"));
     write_snapshot(&store, Some(pos(1, 19)), &records(10))
         .await

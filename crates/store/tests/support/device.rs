@@ -73,6 +73,12 @@ impl LoopDevice {
         Ok(device)
     }
 
+    pub fn reserve_no_blocks_for_root(&mut self) {
+        self.unmount().unwrap();
+        command("tune2fs", &["-m", "0"], &[&self.image()]).unwrap();
+        self.mount("rw").unwrap();
+    }
+
     pub fn path(&self) -> PathBuf {
         self.dir.path().join("mounted")
     }

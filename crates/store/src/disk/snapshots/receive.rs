@@ -84,7 +84,7 @@ fn resume(directory: &Path, path: &Path, id: SnapshotId, space: &Space) -> io::R
         }
     }
     file.set_len(received)?;
-    space.check_snapshot_fits(id.bytes.saturating_sub(received))?;
+    space.check_snapshot_fits(received, id.bytes.saturating_sub(received))?;
     space.set_rejected_snapshot(None);
     Ok(PartialFile {
         file,
@@ -107,7 +107,7 @@ fn fault(thread: &FilesThread, id: SnapshotId, path: &Path, error: io::Error) ->
 
 impl PartialFile {
     fn write(&mut self, chunk: &[u8], space: &Space) -> io::Result<()> {
-        space.make_room_for_snapshot(chunk.len() as u64)?;
+        space.make_room_for_snapshot(self.received, chunk.len() as u64)?;
         self.file.write_all_at(chunk, self.received)?;
         self.received += chunk.len() as u64;
         self.unflushed += chunk.len() as u64;

@@ -18,6 +18,7 @@ use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, Snapshot
 struct TempFile {
     path: PathBuf,
     file: File,
+    written: u64,
     unflushed: u64,
     space: Space,
     _unfinished: UnfinishedSnapshot,
@@ -27,9 +28,10 @@ impl TempFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let written = self
             .space
-            .make_room_for_snapshot(bytes.len() as u64)
+            .make_room_for_snapshot(self.written, bytes.len() as u64)
             .and_then(|()| {
                 self.file.write_all(bytes)?;
+                self.written += bytes.len() as u64;
                 self.unflushed += bytes.len() as u64;
                 if self.unflushed >= SYNC_EVERY_BYTES {
                     self.unflushed = 0;
@@ -80,6 +82,7 @@ impl Writer {
                 let temporary = TempFile {
                     path,
                     file,
+                    written: 0,
                     unflushed: 0,
                     _unfinished: space.begin_snapshot(),
                     space,
