@@ -11,7 +11,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_client::{Client, v1};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use crate::Test;
 use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, with_cluster};
@@ -178,6 +178,20 @@ async fn kill(cluster: &TestCluster, host: usize) {
     cluster.processes()[host].exited(LONG_TIMEOUT).await.unwrap();
 }
 
+/// Whether even a serializable read gets the error after which etcd's Go client tries another replica.
+async fn sends_go_client_away(cluster: &TestCluster, host: usize) -> bool {
+    let mut request = Request::new(RangeRequest {
+        key: "absent".into(),
+        serializable: true,
+        ..RangeRequest::default()
+    });
+    request
+        .metadata_mut()
+        .insert("client-api-version", "3.6".parse().unwrap());
+    let response = KvClient::new(cluster.channel(host)).range(request).await;
+    response.is_err_and(|status| status.message() == "there is no connection available")
+}
+
 /// Checks that a session can be opened and a role won, and that `host` lists the alarm.
 async fn check_work_during_alarm(cluster: &TestCluster, host: usize) {
     let client = Client::connect(cluster.seeds()).unwrap();
@@ -281,7 +295,11 @@ fn puts_fill_one(volume: fn(u32) -> Volume) {
             cluster.processes()[full].log().contains("its reserve is used up")
         })
         .await;
-        writer.put_many(other, LARGE, 10).await;
+        WAIT.until("the full replica sends its clients away", async || {
+            writer.put_many(other, SMALL, 10).await;
+            sends_go_client_away(cluster, full).await
+        })
+        .await;
         let leader = cluster.ready(&cluster.hosts_except(&[full])).await;
         assert_ne!(leader, full);
 

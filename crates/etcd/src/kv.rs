@@ -91,8 +91,9 @@ impl<R: ReplicaApi> Kv<R> {
         need: &KvRequirement<'_>,
     ) -> Result<StateImage, Status> {
         let image = self.image(is_serializable, call.deadline);
-        // A serializable read must work without a leader, so it bypasses the gate.
-        let image = if is_serializable {
+        // A serializable read must work without a leader, so it bypasses the gate. A replica that is behind
+        // cannot serve it, so there the client must not wait for a replica that has stalled.
+        let image = if is_serializable && !self.replica.is_behind() {
             image.await?
         } else {
             call.gate.run_unless_cut_off(image).await?
