@@ -50,6 +50,7 @@ impl Consensus {
             .map_err(|_| Unavailable::Stopped)?;
         match finished.await {
             Ok(true) => Ok(()),
+            Ok(false) if self.disk.is_short() => Err(Unavailable::OUT_OF_DISK_SPACE),
             Ok(false) => Err(Unavailable::Overloaded {
                 what: "it could not write the snapshot that frees its log; see its warnings",
             }),
