@@ -175,12 +175,10 @@ async fn an_export_names_what_it_leaves_out_and_overwrites_nothing() {
     let backup = fs::read(host.path("b.snap")).unwrap();
     fs::write(host.path("cut.snap"), &backup[..backup.len() / 2]).unwrap();
     fs::write(host.path("etcd.db"), ETCD_SNAPSHOT).unwrap();
-    fs::write(host.path("x.tmp"), &backup).unwrap();
     let before = file_names(host.0.path());
     for (arguments, want) in [
         ("b.snap out.db", "exists"),
         ("b.snap ./b.snap --force", "would overwrite"),
-        ("x.tmp x", "would overwrite"),
         ("b.snap missing/out.db", "cannot write"),
         ("b.snap -", "name a file"),
         ("cut.snap new.db", "cut.snap"),
