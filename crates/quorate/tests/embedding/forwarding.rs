@@ -219,6 +219,12 @@ async fn calls_that_wait_for_a_leader_share_one_budget_and_arrive_whole() {
     for stopped in [third, leader] {
         cluster.running[stopped].take().unwrap().shutdown().await;
     }
+    // The leader has handed over to the survivor, which serves until it misses its majority.
+    WAIT.until("the loss of the leader", async || {
+        let page = cluster.http_get(survivor, "/metrics").await;
+        page.contains("\nquorate_has_leader 0\n")
+    })
+    .await;
     let channels = [(); 3].map(|()| cluster.channel(survivor));
     let send = |number: usize, bytes: usize| {
         let mut request = to_leader("x".repeat(bytes));
