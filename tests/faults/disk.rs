@@ -44,6 +44,8 @@ fn killed_while_its_disk_hangs() {
         let new = cluster
             .wait_for_new_leader(old, &cluster.hosts_except(&[old]))
             .await;
+        // A leader is named before its first commit, and records the change after it.
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
         let change = cluster
             .status(new, LONG_TIMEOUT)
             .await
@@ -55,7 +57,6 @@ fn killed_while_its_disk_hangs() {
         assert_eq!(change.reason(), v1::LeaderChangeReason::Timeout);
         assert!(change.phases.iter().any(|phase| phase.name == "witnessed"));
         assert!(is_blocked_on_disk(pid), "the killed process is still blocked");
-        load.progress(100, LONG_TIMEOUT).await.unwrap();
 
         drop(frozen);
         process.exited(LONG_TIMEOUT).await.unwrap();
