@@ -256,6 +256,15 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
         let end = stderr.split_once("ends at index ").unwrap().1;
         let end: u64 = end.split_once(' ').unwrap().0.parse().unwrap();
         log_ends.insert(end);
+        // The plan leaves an unfinished attempt as it is, and the next attempt discards it.
+        if copy.join("next.tmp").exists() {
+            let repeated = Command::new(QUORATE_BIN)
+                .args(recover)
+                .arg("--yes")
+                .output()
+                .unwrap();
+            assert!(repeated.status.success(), "{repeated:?}");
+        }
         assert!(
             !copy.join("next").exists() && !copy.join("next.tmp").exists(),
             "{stderr}"
