@@ -8,12 +8,15 @@ use std::net::Ipv6Addr;
 use quorate_types::check_address;
 use quorate_types::text::truncate;
 
+use crate::value::boolean;
+
 /// etcd's client port.
 pub const CLIENT_PORT: u16 = 2379;
 /// etcd's peer port.
 pub const PEER_PORT: u16 = 2380;
 /// The port of probes, metrics and the console.
 pub(crate) const HTTP_PORT: u16 = 9091;
+const OPERATOR_PORT: u16 = 2381;
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
 /// `[SCHEME://]HOST[:PORTS]`, split into its parts.
@@ -151,6 +154,21 @@ pub fn http_address(text: &str) -> Result<String, String> {
         return Err("the HTTP port does not support TLS; use http://".to_owned());
     }
     Ok(format!("{}:{}", parts.host, parts.port(HTTP_PORT)?))
+}
+
+/// Parses the local address for operators: `PORT`, `:PORT`, `HOST` or `HOST:PORT`.
+pub(crate) fn operator_address(text: &str) -> Result<String, String> {
+    if let Ok(port) = text.parse::<u16>() {
+        return Ok(format!(":{port}"));
+    }
+    // `true` would be taken for a host name.
+    if text.is_empty() || boolean(text).is_ok() {
+        return Err(format!(
+            "expected an address such as {LOOPBACK}:{OPERATOR_PORT}, or off"
+        ));
+    }
+    let parts = Address::split(text)?;
+    Ok(format!("{}:{}", parts.host, parts.port(OPERATOR_PORT)?))
 }
 
 #[cfg(test)]

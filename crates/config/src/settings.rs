@@ -8,7 +8,7 @@ use quorate_etcd::{EtcdVersion, LeasePolicy};
 use quorate_replica::{AutoCompaction, MemberConfig, Profile, SnapshotEvery};
 use quorate_tls::ReplicaFiles;
 
-use crate::address::{HTTP_PORT, LOOPBACK, bind_host, http_address};
+use crate::address::{HTTP_PORT, LOOPBACK, bind_host, http_address, operator_address};
 use crate::environment::Environment;
 use crate::raw::RawSettings;
 use crate::tls_options::TlsOptions;
@@ -48,12 +48,16 @@ pub struct Settings {
     pub bind: Option<String>,
     /// The address of probes, metrics and the console.
     pub http: Option<String>,
+    /// The address for operators. With it, the client port serves only workers.
+    pub operator_address: Option<String>,
     /// TLS for every port except HTTP.
     pub tls: Option<ReplicaFiles>,
     /// Revocation lists, allowed names and generated certificates.
     pub tls_options: TlsOptions,
     /// Authentication also covers the coordinator API.
     pub require_login: bool,
+    /// etcd's roles also cover pools and elected roles.
+    pub require_permissions: bool,
     /// A client certificate's common name counts as a login.
     pub client_cert_user: bool,
     /// etcd's `MemberList` needs no login.
@@ -226,9 +230,13 @@ impl Settings {
             data_dir: values.path("data-dir")?.unwrap_or_default(),
             bind,
             http,
+            operator_address: values.parse("operator-address", |text| {
+                (!is_off(text)).then(|| operator_address(text)).transpose()
+            })?,
             tls,
             tls_options,
             require_login: values.parse("require-login", boolean)?,
+            require_permissions: values.parse("require-permissions", boolean)?,
             client_cert_user: values.parse("auth-client-cert-user", boolean)?,
             open_member_list: values.parse("auth-open-member-list", boolean)?,
             token_ttl: values.parse("auth-token-ttl", |text| match value::seconds(text)? {
@@ -422,6 +430,12 @@ mod tests {
             ("QUORATE_JOIN=1", "--join true"),
             ("--require-login true", "QUORATE_REQUIRE_LOGIN=yes"),
             ("--auth-token-ttl 1h", "--auth-token-ttl 3600"),
+            ("--operator-address 2381", "--operator-address :2381"),
+            (
+                "--operator-address https://localhost",
+                "QUORATE_OPERATOR_ADDRESS=localhost:2381",
+            ),
+            ("--require-permissions true", "QUORATE_REQUIRE_PERMISSIONS=yes"),
             ("--http OFF", "--http off"),
             ("--http false", "--http off"),
             ("--http http://localhost", "--http localhost:9091"),
@@ -548,6 +562,8 @@ mod tests {
             ("--log-format=", "", "choose text or json"),
             ("--data-dir=", "", "--data-dir: the path is empty"),
             ("--http=", "", "expected an address or off"),
+            ("--operator-address=", "", "expected an address"),
+            ("", "operator_address = true", "expected an address"),
             ("--bind 0.0.0.0:2379", "", "without a port"),
             ("--auth-token-ttl 0", "", "at least one second"),
             ("--drain-ms 2h", "", "from 0 to 3600000"),

@@ -68,6 +68,10 @@ pub const SETTINGS: &[Setting] = &[
          replica's listed address is IPv4, and otherwise to `::`"),
     setting("http", "ADDRESS", Some(":9091"),
         "Address for probes, metrics and the console, or `off`. Without a host, all interfaces"),
+    setting("operator-address", "ADDRESS", Some("off"),
+        "Address for operators, such as `127.0.0.1:2381`, or `off`. With it, the client port serves only \
+         what workers need; the etcd API, backups and changes of pools or members are served only here. \
+         Without a host, all interfaces"),
     setting("tls-cert", "FILE", None,
         "This replica's certificate (PEM). With the key and the CA, it enables TLS on every port \
          except HTTP. The files are reloaded when they change"),
@@ -102,6 +106,9 @@ pub const SETTINGS: &[Setting] = &[
     setting("require-login", "BOOL", Some("false"),
         "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
          of the coordinator API. Use the same value on all replicas"),
+    setting("require-permissions", "BOOL", Some("false"),
+        "While etcd authentication is enabled, a user needs a permission for each pool and elected role. \
+         Implies `--require-login`. Use the same value on all replicas"),
     setting("auth-client-cert-user", "BOOL", Some("false"),
         "A request without a token acts as the user whose name is the common name (CN) of its client \
          certificate. Needs a client CA"),

@@ -42,6 +42,7 @@ impl Builder {
             .joins(settings.join_only) // Join an existing cluster instead of forming one.
             .data_dir(&settings.data_dir)
             .require_login(settings.require_login)
+            .require_permissions(settings.require_permissions)
             .client_cert_user(settings.client_cert_user)
             .open_member_list(settings.open_member_list) // Allow `MemberList` without a login.
             .etcd_snapshots(settings.etcd_snapshots)
@@ -74,6 +75,9 @@ impl Builder {
         }
         if let Some(address) = &settings.http {
             builder = builder.http(address);
+        }
+        if let Some(address) = &settings.operator_address {
+            builder = builder.operator_address(address);
         }
         let tls = &settings.tls_options;
         builder = builder

@@ -197,6 +197,16 @@ impl Builder {
         self
     }
 
+    /// Serves operators at this `host:port`, or `:port` for all interfaces, with the client port's TLS. Off by default.
+    ///
+    /// The client port then serves only what a worker or a caller needs: the program's own services, finding the
+    /// leader, logins, sessions, routes and role elections. The etcd API, backups, and changes of pools, the catalog and
+    /// the members are served only here. The tables are protected once every replica has this setting.
+    pub fn operator_address(mut self, address: impl Into<String>) -> Self {
+        self.0.listen.operators = Some(address.into());
+        self
+    }
+
     /// Like [`Self::listen_clients`] and in addition to it, but these addresses never use TLS.
     pub fn listen_clients_without_tls(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
         self.0.listen.plaintext_clients = addresses.into_iter().collect();
@@ -288,6 +298,13 @@ impl Builder {
     /// the same value on every replica.
     pub fn require_login(mut self, required: bool) -> Self {
         self.0.is_login_required = required;
+        self
+    }
+
+    /// If true, a user needs a permission of etcd for each pool and elected role, while authentication is on. It implies
+    /// [`Self::require_login`]. The default is false. Use the same value on every replica.
+    pub fn require_permissions(mut self, required: bool) -> Self {
+        self.0.are_permissions_required = required;
         self
     }
 

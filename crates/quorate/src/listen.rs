@@ -34,6 +34,7 @@ pub(crate) struct ListenAddresses {
     pub(crate) clients: Vec<String>,
     pub(crate) plaintext_clients: Vec<String>,
     pub(crate) is_client_port_closed: bool,
+    pub(crate) operators: Option<String>,
     pub(crate) http: Vec<String>,
 }
 

@@ -49,6 +49,7 @@ pub(crate) struct StartOptions {
     pub(crate) etcd: quorate_etcd::Settings,
     pub(crate) json_gateway: bool,
     pub(crate) is_login_required: bool,
+    pub(crate) are_permissions_required: bool,
     pub(crate) client_cert_user: bool,
     pub(crate) token_ttl: Duration,
     pub(crate) kv_quota_bytes: Option<u64>,
@@ -100,6 +101,7 @@ impl Default for StartOptions {
             etcd: quorate_etcd::Settings::default(),
             json_gateway: true,
             is_login_required: false,
+            are_permissions_required: false,
             client_cert_user: false,
             token_ttl: TOKEN_TTL,
             kv_quota_bytes: None,
@@ -124,7 +126,8 @@ impl StartOptions {
     }
 
     /// The embedding program's tasks and handlers run on `program`.
-    pub(crate) async fn start(self, program: Handle) -> Result<RunningReplica, StartError> {
+    pub(crate) async fn start(mut self, program: Handle) -> Result<RunningReplica, StartError> {
+        self.is_login_required |= self.are_permissions_required;
         let (config, storage) = self.validated_config()?;
         let own_config = own_member_config(&config);
         let tls = self.tls.load(&own_config)?;
