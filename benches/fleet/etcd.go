@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	etcd "go.etcd.io/etcd/client/v3"
@@ -11,26 +12,35 @@ import (
 	"google.golang.org/grpc"
 )
 
-const watchedKey, leaseSeconds = "watched", 10
+const watchedKey = "watched"
 
 type etcdStore struct{}
 
-func (etcdStore) server() []string { return []string{*binary} }
+// Otherwise etcd logs a warning for each slow request.
+func (etcdStore) server() []string { return []string{*serverBinary, "--log-level", "error"} }
 
-func (etcdStore) runMember(endpoints []string, _ int, m *member) error {
-	client, err := etcd.New(etcd.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{m.countDials()}})
+// runMember holds a lease with its keys, a goroutine for each key, and one watch.
+func (etcdStore) runMember(endpoints []string, number int, m *member) error {
+	client, err := etcd.New(etcd.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithContextDialer(m.dial)}})
 	if err != nil {
 		return err
 	}
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(leaseSeconds))
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(int(ttl.Seconds())))
 	if err != nil {
 		return err
 	}
-	go func() {
-		<-session.Done()
-		m.lost.Add(1)
-	}()
-	responses := client.Watch(context.Background(), watchedKey, etcd.WithRev(1))
+	context.AfterFunc(session.Ctx(), func() { m.lost.Add(1) })
+	puts := make([]etcd.Op, *itemsEach)
+	for i := range puts {
+		puts[i] = etcd.OpPut(fmt.Sprint("item-", number*len(puts)+i), string(make([]byte, payloadBytes)), etcd.WithLease(session.Lease()))
+	}
+	if _, err := client.Txn(context.Background()).Then(puts...).Commit(); err != nil {
+		return err
+	}
+	for range puts {
+		go m.runItem(session.Ctx())
+	}
+	responses := client.Watch(context.Background(), watchedKey)
 	m.markBack()
 	for response := range responses {
 		if len(response.Events) > 0 {
@@ -39,8 +49,6 @@ func (etcdStore) runMember(endpoints []string, _ int, m *member) error {
 	}
 	return errors.New("the watch has ended")
 }
-
-func (etcdStore) addItems([]string, int) (int64, error) { return 0, nil }
 
 type etcdWriter struct{ *etcd.Client }
 
@@ -53,6 +61,8 @@ func (w etcdWriter) write(ctx context.Context) error {
 	_, err := w.Put(ctx, "key", time.Now().String())
 	return err
 }
+
+func (etcdWriter) addItems(context.Context, int) error { return nil }
 
 func (w etcdWriter) notifyFleet(ctx context.Context) error {
 	_, err := w.Put(ctx, watchedKey, "")

@@ -1,4 +1,4 @@
-// Command fleet kills the leader under many real clients, and prints one JSON record. benches/record runs it.
+// Command fleet kills the leader under many clients, and prints one JSON record. benches/record runs it.
 package main
 
 import (
@@ -11,11 +11,13 @@ import (
 )
 
 var (
-	system  = flag.String("system", "quorate", "quorate or etcd")
-	binary  = flag.String("binary", "", "the server's binary")
-	size    = flag.Int("clients", 30, "the number of workers, or of etcd clients")
-	rounds  = flag.Int("rounds", 3, "how often the leader is killed")
-	fleetOf = flag.String("fleet-of", "", "internal: run the clients of these endpoints")
+	system       = flag.String("system", "quorate", "quorate, etcd, or light for light workers on Quorate")
+	serverBinary = flag.String("binary", "", "the server's binary")
+	size         = flag.Int("clients", 30, "the number of workers, or of etcd clients")
+	itemsEach    = flag.Int("items", 30, "the items of each worker, or the keys of each etcd client")
+	rounds       = flag.Int("rounds", 3, "how often the leader is killed")
+	fleetOf      = flag.String("fleet-of", "", "internal: run clients of these endpoints")
+	first        = flag.Int("first", 0, "internal: the number of the first of those clients")
 )
 
 func main() {
@@ -26,21 +28,25 @@ func main() {
 }
 
 func run() error {
-	target := map[string]store{"quorate": quorateStore{}, "etcd": etcdStore{}}[*system]
-	if target == nil || *binary == "" || *size < 1 || *rounds < 1 || flag.NArg() > 0 {
-		return errors.New("usage: fleet -system quorate|etcd -binary PATH [-clients N] [-rounds N]")
+	target := map[string]store{"quorate": quorateStore{}, "light": lightStore{}, "etcd": etcdStore{}}[*system]
+	if target == nil || *serverBinary == "" || *size < 1 || *itemsEach < 0 || *rounds < 1 || flag.NArg() > 0 {
+		return errors.New("usage: fleet -system quorate|light|etcd -binary PATH [-clients N] [-items N] [-rounds N]")
 	}
 	if *fleetOf != "" {
-		return serveFleet(target, strings.Split(*fleetOf, ","))
+		return serveClients(target, strings.Split(*fleetOf, ","))
 	}
 	directory, err := os.MkdirTemp("", "quorate-fleet-")
 	if err != nil {
 		return err
 	}
 	result, err := measure(target, directory)
-	if err != nil {
+	if err != nil || result.Failed != "" {
 		log.Print("the logs are in ", directory)
+	} else {
+		err = os.RemoveAll(directory)
+	}
+	if err != nil {
 		return err
 	}
-	return errors.Join(json.NewEncoder(os.Stdout).Encode(result), os.RemoveAll(directory))
+	return json.NewEncoder(os.Stdout).Encode(result)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"slices"
 	"syscall"
 	"time"
@@ -12,25 +13,28 @@ import (
 )
 
 const (
-	timeout       = 4 * time.Minute
-	settleTime    = 3 * time.Second
+	// Of sessions and leases. It is the default of Quorate's clients.
+	ttl           = 10 * time.Second
+	payloadBytes  = 100
+	fillTimeout   = 3 * time.Minute
+	roundTimeout  = time.Minute
+	settleTime    = 2 * time.Second
+	pollInterval  = 50 * time.Millisecond
 	writeInterval = 10 * time.Millisecond
-	// The dials are counted for this long after a kill.
-	downTime = 6 * time.Second
 )
 
-// A store is one of the two systems.
+// A store is one of the systems, with its kind of client.
 type store interface {
 	server() []string
 	// runMember returns only after a failure.
 	runMember(endpoints []string, number int, m *member) error
-	// addItems adds one item for each member, and returns how many the fleet must then run.
-	addItems(endpoints []string, batch int) (int64, error)
 	newWriter(endpoints []string) (writer, error)
 }
 
 type writer interface {
 	write(ctx context.Context) error
+	// addItems adds one item for each member, unless the members write their own.
+	addItems(ctx context.Context, batch int) error
 	// notifyFleet gives the members a reason to show that they are back.
 	notifyFleet(ctx context.Context) error
 	Close() error
@@ -39,24 +43,28 @@ type writer interface {
 type record struct {
 	System  string  `json:"system"`
 	Clients int     `json:"clients"`
-	Lost    int64   `json:"lost"`
-	Each    []round `json:"each"`
+	Items   int     `json:"items"`
+	Each    []round `json:"each,omitempty"`
 	// Of the leader, the two followers and the fleet.
-	Idle []usage `json:"idle"`
+	Idle []usage `json:"idle,omitempty"`
+	// Why the run ended early.
+	Failed string `json:"failed,omitempty"`
 }
 
 type round struct {
 	WriteMs int64 `json:"write_ms"`
 	BackMs  int64 `json:"back_ms"`
-	Dials   int64 `json:"dials"`
+	// The new leader's, from the kill until all clients are back, for each client.
+	LeaderCPUUs int64 `json:"leader_cpu_us"`
 }
 
 type bench struct {
 	store
 	replicas []*launcher.Process
-	fleet    *fleet
+	fleet    fleet
 }
 
+// measure returns an error if a process fails. Any other failure is a result.
 func measure(target store, directory string) (r record, err error) {
 	cluster, err := launcher.OnLoopback(directory, 0, target.server()...)
 	if err != nil {
@@ -70,41 +78,62 @@ func measure(target store, directory string) (r record, err error) {
 	if b.fleet, err = startFleet(launcher.Endpoints(b.replicas)); err != nil {
 		return r, err
 	}
-	defer func() { err = errors.Join(err, b.fleet.stop()) }()
-	r = record{System: *system, Clients: *size}
-	if r.Idle, err = b.fillAndRest(); err != nil {
-		return r, err
+	r = record{System: *system, Clients: *size, Items: *itemsEach}
+	if err := b.run(&r); err != nil {
+		r.Failed = err.Error()
 	}
-	for range *rounds {
-		one, err := b.killLeader()
+	return r, b.fleet.stop()
+}
+
+func (b bench) run(r *record) error {
+	if err := b.fill(); err != nil {
+		return fmt.Errorf("before the kills, %w", err)
+	}
+	time.Sleep(2 * settleTime)
+	leader, followers, err := b.roles()
+	if err != nil {
+		return err
+	}
+	r.Idle, err = measureUsage([]int{leader.Pid()}, []int{followers[0].Pid()}, []int{followers[1].Pid()}, b.fleet.pids())
+	if err != nil {
+		return err
+	}
+	for number := range *rounds {
+		one, err := b.killLeader(number == *rounds-1)
 		if err != nil {
-			return r, err
+			return fmt.Errorf("at kill %d, %w", number+1, err)
 		}
 		r.Each = append(r.Each, one)
 	}
-	sum, err := b.fleet.totals()
-	r.Lost = sum.Lost
-	return r, err
+	return nil
 }
 
 func start(replicas ...*launcher.Process) error {
 	err := launcher.Start(replicas...)
 	for _, replica := range replicas {
 		if err == nil {
-			err = launcher.Await(timeout, replica.CheckReady)
+			err = launcher.Await(roundTimeout, replica.CheckReady)
 		}
 	}
 	return err
 }
 
-func (b bench) await(condition func(totals) bool) (sum totals, err error) {
-	err = launcher.Await(timeout, func() (err error) {
-		if sum, err = b.fleet.totals(); err == nil && !condition(sum) {
-			err = fmt.Errorf("the fleet is not ready: %+v", sum)
+// await fails as soon as a session is lost, or with the given problem when the context ends.
+func (b bench) await(ctx context.Context, problem string, condition func(totals) bool) (totals, error) {
+	for ; ; time.Sleep(pollInterval) {
+		sum, err := b.fleet.send(report)
+		switch {
+		case err != nil:
+			return sum, err
+		case sum.Lost > 0:
+			return sum, fmt.Errorf("%d or more sessions were lost", sum.Lost)
+		case condition(sum):
+			return sum, nil
+		case ctx.Err() != nil:
+			log.Printf("%s: %+v", problem, sum)
+			return sum, errors.New(problem)
 		}
-		return err
-	})
-	return sum, err
+	}
 }
 
 func (b bench) roles() (leader *launcher.Process, followers []*launcher.Process, err error) {
@@ -112,30 +141,32 @@ func (b bench) roles() (leader *launcher.Process, followers []*launcher.Process,
 	return leader, slices.DeleteFunc(slices.Clone(b.replicas), func(p *launcher.Process) bool { return p == leader }), err
 }
 
-func (b bench) fillAndRest() ([]usage, error) {
-	if _, err := b.await(func(sum totals) bool { return sum.FirstBackAt > 0 }); err != nil {
-		return nil, err
+func (b bench) fill() error {
+	ctx, cancel := context.WithTimeout(context.Background(), fillTimeout)
+	defer cancel()
+	if _, err := b.await(ctx, "not all clients joined", func(sum totals) bool { return sum.FirstBackAt > 0 }); err != nil {
+		return err
 	}
-	// Thousands of workers in one process lack the CPU to start all items at once and still renew their sessions.
-	for batch := range itemsPerWorker {
-		items, err := b.addItems(launcher.Endpoints(b.replicas), batch)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := b.await(func(sum totals) bool { return sum.Items == items }); err != nil {
-			return nil, err
-		}
-	}
-	time.Sleep(2 * settleTime)
-	leader, followers, err := b.roles()
+	w, err := b.newWriter(launcher.Endpoints(b.replicas))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return measureUsage(leader.Pid(), followers[0].Pid(), followers[1].Pid(), b.fleet.Process.Pid)
+	defer w.Close()
+	// Thousands of workers on a few cores lack the CPU to start all items at once and still renew their sessions.
+	for batch := range *itemsEach {
+		if err := w.addItems(ctx, batch); err != nil {
+			return err
+		}
+		items := int64((batch + 1) * *size)
+		if _, err := b.await(ctx, "not all items ran", func(sum totals) bool { return sum.Items >= items }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-func (b bench) killLeader() (r round, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+func (b bench) killLeader(isLast bool) (r round, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), roundTimeout)
 	defer cancel()
 	leader, followers, err := b.roles()
 	if err != nil {
@@ -147,29 +178,73 @@ func (b bench) killLeader() (r round, err error) {
 		return r, err
 	}
 	defer w.Close()
-	if err := w.write(ctx); err != nil {
+	// A watch that has had a recent event resumes without a scan of old revisions.
+	if err := errors.Join(w.write(ctx), w.notifyFleet(ctx)); err != nil {
+		return r, err
+	}
+	before, err := b.fleet.send(pauseCollector)
+	if err != nil {
 		return r, err
 	}
 	time.Sleep(settleTime)
-	before, err := b.fleet.totals()
 	killedAt := time.Now()
-	if err := errors.Join(err, leader.Signal(syscall.SIGKILL)); err != nil {
+	if r, err = b.failOver(ctx, w, leader, followers); err != nil {
 		return r, err
 	}
-	waitForWrite(ctx, w)
+	if _, err := b.fleet.send(resumeCollector); err != nil {
+		return r, err
+	}
+	if err := start(leader); err != nil {
+		return r, err
+	}
+	if isLast {
+		// A session that is not renewed after the kill ends only now.
+		time.Sleep(time.Until(killedAt.Add(ttl + settleTime)))
+	}
+	_, err = b.await(ctx, "not all clients had their connections and items again", func(sum totals) bool {
+		return sum.Connects >= before.Connects+int64(*size) && sum.Items == int64(*size**itemsEach)
+	})
+	return r, err
+}
+
+func (b bench) failOver(ctx context.Context, w writer, leader *launcher.Process, followers []*launcher.Process) (r round, err error) {
+	cpuBefore, err := cpuTimes(followers)
+	if err != nil {
+		return r, err
+	}
+	killedAt := time.Now()
+	if err := leader.Signal(syscall.SIGKILL); err != nil {
+		return r, err
+	}
+	if waitForWrite(ctx, w); ctx.Err() != nil {
+		return r, errors.New("no write succeeded")
+	}
 	r.WriteMs = time.Since(killedAt).Milliseconds()
-	if err := errors.Join(ctx.Err(), w.notifyFleet(ctx)); err != nil {
+	if err := w.notifyFleet(ctx); err != nil {
 		return r, err
 	}
-	time.Sleep(time.Until(killedAt.Add(downTime)))
-	after, err := b.await(func(sum totals) bool { return sum.FirstBackAt > killedAt.UnixNano() })
-	r.BackMs, r.Dials = time.Unix(0, after.LastBackAt).Sub(killedAt).Milliseconds(), after.Dials-before.Dials
-	if err := errors.Join(err, start(leader)); err != nil {
+	after, err := b.await(ctx, "not all clients came back", func(sum totals) bool { return sum.FirstBackAt > killedAt.UnixNano() })
+	if err != nil {
 		return r, err
 	}
-	// The clients connect to the restarted replica.
-	time.Sleep(settleTime)
-	return r, nil
+	r.BackMs = time.Unix(0, after.LastBackAt).Sub(killedAt).Milliseconds()
+	cpuAfter, err := cpuTimes(followers)
+	if err != nil {
+		return r, err
+	}
+	successor, err := launcher.Leader(followers)
+	r.LeaderCPUUs = (cpuAfter[successor] - cpuBefore[successor]).Microseconds() / int64(*size)
+	return r, err
+}
+
+func cpuTimes(replicas []*launcher.Process) (times map[*launcher.Process]time.Duration, err error) {
+	times = map[*launcher.Process]time.Duration{}
+	for _, replica := range replicas {
+		if times[replica], err = cpuTime(replica.Pid()); err != nil {
+			return nil, err
+		}
+	}
+	return times, nil
 }
 
 // waitForWrite starts one write after another, without waiting for responses, until one succeeds.

@@ -8,29 +8,27 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	quorate "quorate/clients/go"
+	"quorate/clients/go/internal/wire"
 )
 
-const itemsPerWorker = 30
+const pool = "fleet"
 
 type quorateStore struct{}
 
-func (quorateStore) server() []string { return []string{*binary, "serve"} }
+func (quorateStore) server() []string { return []string{*serverBinary, "serve"} }
 
 func (quorateStore) runMember(endpoints []string, number int, m *member) error {
-	options := []grpc.DialOption{m.countDials(), grpc.WithStreamInterceptor(m.watchSessions)}
+	options := []grpc.DialOption{grpc.WithContextDialer(m.dial), grpc.WithStreamInterceptor(m.watchSessions)}
 	conn, err := quorate.NewConn(quorate.Config{Seeds: endpoints, DialOptions: options})
 	if err != nil {
 		return err
 	}
-	worker := quorate.Worker{Pool: "fleet", Name: fmt.Sprint("worker-", number), Logger: slog.New(slog.DiscardHandler)}
+	worker := quorate.Worker{Pool: pool, Name: fmt.Sprint("worker-", number), TTL: ttl, Logger: slog.New(slog.DiscardHandler)}
 	return worker.Run(context.Background(), conn, func(ctx context.Context, item quorate.Item) error {
 		item.Ready()
-		m.items.Add(1)
-		<-ctx.Done()
-		m.items.Add(-1)
+		m.runItem(ctx)
 		return nil
 	})
 }
@@ -52,30 +50,10 @@ type sessionStream struct {
 
 func (s sessionStream) RecvMsg(response any) error {
 	err := s.ClientStream.RecvMsg(response)
-	message := response.(proto.Message).ProtoReflect()
-	if field := message.Descriptor().Fields().ByName("opened"); err == nil && message.Has(field) {
-		id := message.Get(field).Message().Get(field.Message().Fields().ByName("session_id")).Uint()
-		if old := s.member.session.Swap(id); old != 0 && old != id {
-			s.member.lost.Add(1)
-		}
-		s.member.markBack()
+	if opened := response.(*wire.JoinPoolResponse).Opened; err == nil && opened != nil {
+		s.member.markOpened(opened.SessionId)
 	}
 	return err
-}
-
-func (quorateStore) addItems(endpoints []string, batch int) (int64, error) {
-	conn, err := quorate.NewConn(quorate.Config{Seeds: endpoints})
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close()
-	items := make([]quorate.ItemSpec, *size)
-	for i := range items {
-		items[i] = quorate.ItemSpec{Key: fmt.Sprint("item-", batch*len(items)+i), Payload: make([]byte, 100)}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	return int64((batch + 1) * len(items)), conn.Pool("fleet").PutAll(ctx, items)
 }
 
 type quorateWriter struct{ *quorate.Conn }
@@ -87,6 +65,14 @@ func (quorateStore) newWriter(endpoints []string) (writer, error) {
 
 func (w quorateWriter) write(ctx context.Context) error {
 	return w.Pool("writer").Put(ctx, "key", []byte(time.Now().String()), 1)
+}
+
+func (w quorateWriter) addItems(ctx context.Context, batch int) error {
+	items := make([]quorate.ItemSpec, *size)
+	for i := range items {
+		items[i] = quorate.ItemSpec{Key: fmt.Sprint("item-", batch*len(items)+i), Payload: make([]byte, payloadBytes)}
+	}
+	return w.Pool(pool).PutAll(ctx, items)
 }
 
 // Workers resume by themselves.

@@ -1,12 +1,11 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
-	"strconv"
-	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // A whole number of keepalive periods in both systems.
@@ -17,34 +16,53 @@ type usage struct {
 	MemoryMB   int     `json:"memory_mb"`
 }
 
-func measureUsage(pids ...int) (all []usage, err error) {
-	before := make([]int, len(pids))
-	for i, pid := range pids {
-		if before[i], _, err = readStat(pid); err != nil {
+// measureUsage returns one sum for each group of processes.
+func measureUsage(groups ...[]int) (all []usage, err error) {
+	before := make([]time.Duration, len(groups))
+	for i, pids := range groups {
+		if before[i], err = cpuTime(pids...); err != nil {
 			return nil, err
 		}
 	}
 	time.Sleep(idleTime)
-	for i, pid := range pids {
-		ticks, pages, err := readStat(pid)
+	for i, pids := range groups {
+		after, err := cpuTime(pids...)
 		if err != nil {
 			return nil, err
 		}
-		// A tick is a hundredth of a second.
-		all = append(all, usage{float64(ticks-before[i]) / idleTime.Seconds(), pages * os.Getpagesize() / 1e6})
+		bytes, err := residentBytes(pids...)
+		if err != nil {
+			return nil, err
+		}
+		permille := 1000 * (after - before[i]) / idleTime
+		all = append(all, usage{float64(permille) / 10, bytes / 1e6})
 	}
 	return all, nil
 }
 
-func readStat(pid int) (cpuTicks, residentPages int, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, 0, err
+// cpuTime reads the clocks of clock_getcpuclockid(3). The ticks in /proc are too coarse for a failover.
+func cpuTime(pids ...int) (sum time.Duration, err error) {
+	for _, pid := range pids {
+		var used unix.Timespec
+		if err := unix.ClockGettime(int32(^pid<<3|2), &used); err != nil {
+			return 0, err
+		}
+		sum += time.Duration(used.Nano())
 	}
-	_, afterName, _ := strings.Cut(string(text), ") ")
-	fields := strings.Fields(afterName)
-	user, err1 := strconv.Atoi(fields[11])
-	kernel, err2 := strconv.Atoi(fields[12])
-	residentPages, err = strconv.Atoi(fields[21])
-	return user + kernel, residentPages, errors.Join(err, err1, err2)
+	return sum, nil
+}
+
+func residentBytes(pids ...int) (sum int, err error) {
+	for _, pid := range pids {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+		if err != nil {
+			return 0, err
+		}
+		var mapped, resident int
+		if _, err := fmt.Sscan(string(text), &mapped, &resident); err != nil {
+			return 0, err
+		}
+		sum += resident * os.Getpagesize()
+	}
+	return sum, nil
 }
