@@ -10,12 +10,13 @@ from typing import Any
 Record = dict[str, Any]
 
 # A new record replaces the old ones that agree with it in these fields.
-IDENTITY = ("bench", "op", "clients", "fault", "system", "order")
+IDENTITY = ("bench", "op", "clients", "items", "fault", "system", "order")
 NAMES = {
     "quorate": "Quorate",
+    "light": "Quorate, light workers",
     "etcd": "etcd",
     "etcd-100-1000": "etcd",
-    "etcd-10-50": "etcd, 50 ms election timeout",
+    "etcd-10-50": "etcd, tuned",
     "keepalived": "keepalived, a check every second",
     "keepalived-track-110": "keepalived, `vrrp_track_process`",
     "keepalived-track-254": "keepalived, `vrrp_track_process`, priorities 254 and 253",
@@ -42,8 +43,8 @@ OUTSIDE_MEAN = ("list", "put-at-leader", "put-at-follower")
 
 
 def system(record: Record) -> str:
-    if silence := record.get("leader_silence_min_ms"):
-        return f"Quorate, `leader_silence_min_ms = {silence}`"
+    if record.get("leader_silence_min_ms"):
+        return "Quorate, tuned"
     return NAMES[record["system"]]
 
 
@@ -65,10 +66,10 @@ def outages(records: list[Record]) -> None:
     def row(one: Record) -> list[str | float]:
         gaps = one.get("gaps_ms") or [each["gap_ms"] for each in one["each"]]
         failed = [one[name] for name in ("failed", "failed_calls") if name in one]
-        return [f"`{one['fault']}`", system(one), len(gaps), min(gaps), statistics.median_low(gaps), max(gaps), *failed]
+        return [f"`{one['fault']}`", system(one), min(gaps), statistics.median_low(gaps), max(gaps), *failed]
 
     rows = [row(one) for one in records]
-    columns = ["Fault", "System", "Rounds", "Min (ms)", "p50 (ms)", "Max (ms)", "Failed requests"]
+    columns = ["Fault", "System", "Min (ms)", "p50 (ms)", "Max (ms)", "Failed requests"]
     table(" | ".join(columns[: len(rows[0])]), rows)
 
 
@@ -87,14 +88,17 @@ def partial(records: list[Record]) -> None:
         shares = (f"{one[name]:g}%" for name in ("on_time_percent", "on_time_after_10_s_percent"))
         terms = f"{one['new_terms']:g} ({max(each['new_terms'] for each in one['each'])})"
         fault = (PARTIAL_FAULTS | PARTIAL_CONTROLS)[one["fault"]]
-        return [fault, PARTIAL_CLIENTS[one["system"]], *shares, f"{one['longest_gap_s']:.1f}", *recovery(one), terms]
+        is_first = one is next(other for other in records if other["fault"] == one["fault"])
+        return [fault if is_first else "", PARTIAL_CLIENTS[one["system"]], *shares, f"{one['longest_gap_s']:.1f}", *recovery(one), terms]
 
     head = "Fault | System | Within 1 s | After the first 10 s | Longest gap (s) | Served again (s) | Rounds that recovered | New terms (max)"
     table(head, map(row, records))
 
 
 def distance(records: list[Record]) -> None:
-    table("Request | System | p50 (ms)", [(one["op"], system(one), one["p50_ms"]) for one in records if "op" in one])
+    p50 = {(one["op"], system(one)): one["p50_ms"] for one in records if "op" in one}
+    rows = [(op, ours, p50[op, "etcd"]) for (op, name), ours in p50.items() if name == "Quorate"]
+    table("Request | Quorate, p50 (ms) | etcd, p50 (ms)", rows, 1)
     outages([one for one in records if "fault" in one])
 
 
@@ -162,15 +166,37 @@ def balancer(records: list[Record]) -> None:
 
 
 def fleet(records: list[Record]) -> None:
+    def median(one: Record, figure: str) -> int:
+        return statistics.median_low([int(each[figure]) for each in one["each"]])
+
     def failover(one: Record) -> list[str | float]:
-        medians = [statistics.median_low(each[figure] for each in one["each"]) for figure in ("write_ms", "back_ms", "dials")]
-        return [one["clients"], system(one), *medians, one["lost"]]
+        if "failed" in one:
+            return ["-", "-", "-", f"**failed:** {' '.join(one['failed'].split())}"]
+        times = (f"{median(one, time):,} ({max(each[time] for each in one['each']):,})" for time in ("write_ms", "back_ms"))
+        return [*times, median(one, "leader_cpu_us"), f"{len(one['each'])} of {len(one['each'])}"]
 
-    def idle(one: Record) -> list[str | float]:
-        return [one["clients"], system(one), *(f"{used['cpu_percent']:.1f}%, {used['memory_mb']:,} MB" for used in one["idle"])]
+    def idle(one: Record) -> list[str]:
+        leader, *followers, clients = one["idle"]
+        follower = max(followers, key=lambda used: used["memory_mb"])
+        return [f"{used['cpu_percent']:.1f}%, {used['memory_mb']:,} MB" for used in (leader, follower, clients)]
 
-    table("Clients | System | A writer waits (ms) | All are back (ms) | Dials | Sessions lost", map(failover, records))
-    table("Clients | System | Leader | Follower | Follower | All clients", map(idle, records))
+    def label(one: Record) -> list[str | float]:
+        return [system(one), one["clients"], one["items"]]
+
+    records = sorted(records, key=lambda one: (one["system"] == "light", one["clients"], -one["items"], one["system"] == "etcd"))
+    head = "System | Clients | Items each"
+    rows = [label(one) + failover(one) for one in records]
+    table(f"{head} | A writer waits (ms) | All are back (ms) | Leader's CPU per client (µs) | Kills without a lost session", rows, 1)
+    table(f"{head} | Leader | Larger follower | All clients", ([*label(one), *idle(one)] for one in records if "idle" in one), 1)
+
+    passed = {(one["system"], one["clients"], one["items"]): one for one in records if "failed" not in one}
+    for (name, clients, items), one in passed.items():
+        if name == "quorate" and (etcd := passed.get(("etcd", clients, items))):
+            write, back = (median(one, time) / median(etcd, time) for time in ("write_ms", "back_ms"))
+            memory = one["idle"][0]["memory_mb"] / etcd["idle"][0]["memory_mb"]
+            print(f"Quorate / etcd with {clients:,} clients: the writer's wait {write:.3f}, the return {back:.2f}, the leader's memory {memory:.2f}.")
+        if name == "light" and clients > 1000 and (small := passed.get(("light", 1000, items))):
+            print(f"{clients:,} / 1,000 light workers: the writer's wait {median(one, 'write_ms') / median(small, 'write_ms'):.2f}.")
 
 
 def sites(records: list[Record]) -> None:
