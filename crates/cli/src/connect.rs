@@ -77,9 +77,13 @@ pub(crate) struct ConnectionFlags {
 impl ConnectionFlags {
     /// A client of the cluster. It connects in the background.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let tls = self.tls()?;
-        let client = Client::builder(seed_addresses(&self.seeds, tls.is_some())?).deadline(self.deadline());
-        let client = match tls {
+        self.client_at(seed_addresses(&self.seeds, self.tls()?.is_some())?)
+    }
+
+    /// A client with these addresses in place of `--seeds`.
+    pub(crate) fn client_at(&self, seeds: Vec<String>) -> Result<Client, Failure> {
+        let client = Client::builder(seeds).deadline(self.deadline());
+        let client = match self.tls()? {
             Some(files) => client.tls(files),
             None => client,
         };

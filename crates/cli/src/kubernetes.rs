@@ -247,8 +247,13 @@ impl From<RebuildFlags> for RebuildRequest {
 }
 
 impl quorate_kubernetes::ClientSettings for ConnectionFlags {
-    fn client(&self) -> Result<Client, Error> {
-        ConnectionFlags::client(self).map_err(to_kubernetes_error)
+    fn client(&self, seeds: Vec<String>) -> Result<Client, Error> {
+        let client = if seeds.is_empty() {
+            ConnectionFlags::client(self)
+        } else {
+            self.client_at(seeds)
+        };
+        client.map_err(to_kubernetes_error)
     }
 
     fn tls(&self) -> Result<Option<TlsFiles>, Error> {

@@ -8,8 +8,8 @@ use crate::error::Error;
 
 /// The caller's connection settings. Each is read only when it is needed, and again at every use.
 pub trait ClientSettings {
-    /// A new client of the cluster.
-    fn client(&self) -> Result<Client, Error>;
+    /// A new client of the cluster. Unless `seeds` is empty, it replaces the caller's own seeds.
+    fn client(&self, seeds: Vec<String>) -> Result<Client, Error>;
     /// The client's TLS files, if TLS is on.
     fn tls(&self) -> Result<Option<TlsFiles>, Error>;
     /// The timeout of one request.

@@ -83,7 +83,7 @@ async fn attempt(api: &KubeClient, options: &Options, connection: &dyn ClientSet
         return Ok(());
     }
     set.replicas = options.replicas;
-    let client = connection.client()?;
+    let client = connection.client(target.operator_addresses(&set))?;
     let cluster = Cluster::read(connection, &client, &set, &options.target).await;
     let iteration = Iteration {
         api,

@@ -45,7 +45,7 @@ pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(
     let api = options.target.api()?;
     if options.check {
         let set = options.target.observe(&api).await?;
-        let client = connection.client()?;
+        let client = connection.client(options.target.operator_addresses(&set))?;
         let result = check::run(connection, &client, &set, &options.target)
             .boxed_local()
             .await;
@@ -110,7 +110,7 @@ impl Reconciler<'_> {
         let advice = half_done
             .and_then(|(name, progress)| cancelled::advice(&set, &name, &progress, self.started.elapsed()));
         // A client is tied to one cluster id, which a rebuild changes, so each iteration creates a client.
-        let client = self.connection.client()?;
+        let client = self.connection.client(target.operator_addresses(&set))?;
         let iteration = Iteration {
             api: self.api,
             target,
@@ -144,9 +144,15 @@ impl Reconciler<'_> {
             && self.auth_enabled_in.as_ref() != Some(&cluster.id)
             && let Some(leader) = cluster.members.iter().find(|member| member.leader)
         {
-            auth::enable(self.connection, &leader.client_address)
-                .boxed_local()
-                .await?;
+            let address = set
+                .pod(&leader.name)
+                .and_then(|pod| iteration.target.operator_address(pod));
+            auth::enable(
+                self.connection,
+                address.as_ref().unwrap_or(&leader.client_address),
+            )
+            .boxed_local()
+            .await?;
             self.auth_enabled_in = Some(cluster.id.clone());
         }
         iteration.advance(&cluster, plan::next_step).boxed_local().await?;

@@ -1,5 +1,7 @@
 //! The fields of a StatefulSet and its pods that the reconciler needs, read from their JSON.
 
+use quorate_config::Settings;
+use quorate_config::environment::Environment;
 use serde_json::Value;
 
 pub(crate) const VOTERS_MAX: usize = 5;
@@ -10,6 +12,7 @@ const REBUILD_ANNOTATIONS: [&str; 2] = ["quorate/rebuild-name", "quorate/rebuild
 const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
 /// This annotation is on the StatefulSet while a CronJob is configured to back it up.
 const BACKUPS_ANNOTATION: &str = "quorate/backups";
+const OPERATOR_ADDRESS_VARIABLE: &str = "QUORATE_OPERATOR_ADDRESS";
 const EXIT_CODE_WAITING: i64 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,6 +59,8 @@ pub(crate) struct Pod {
     pub(crate) init: InitState,
     /// Why Kubernetes has not started the replica.
     pub(crate) blocked_reason: Option<String>,
+    /// The replica's port for operators. If it has one, its client port denies the reconciler's calls.
+    pub(crate) operator_port: Option<u16>,
 }
 
 /// The state of a pod's init container.
@@ -151,12 +156,23 @@ impl Pod {
                 unfinished_init(&status["initContainerStatuses"][0])
             },
             blocked_reason: blocked_reason(status),
+            operator_port: operator_port(&pod["spec"]),
         }
     }
 }
 
 fn rebuild_name(annotations: &Value) -> Option<String> {
     REBUILD_ANNOTATIONS.iter().find_map(|key| text(&annotations[key]))
+}
+
+fn operator_port(spec: &Value) -> Option<u16> {
+    let mut variables = items(&spec["containers"]).flat_map(|container| items(&container["env"]));
+    let variable = variables.find(|variable| variable["name"] == OPERATOR_ADDRESS_VARIABLE)?;
+    let environment = Environment::new([(OPERATOR_ADDRESS_VARIABLE.to_owned(), text(&variable["value"])?)]);
+    let address = Settings::from_pod_variables(&environment)
+        .ok()?
+        .operator_address?;
+    address.rsplit_once(':')?.1.parse().ok()
 }
 
 fn unfinished_init(container: &Value) -> InitState {

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::api::KubeClient;
 use crate::error::{Error, retry_later};
-use crate::stateful_set::{StatefulSet, VOTERS_MAX};
+use crate::stateful_set::{Pod, StatefulSet, VOTERS_MAX};
 
 /// A StatefulSet in this pod's namespace.
 #[derive(Debug)]
@@ -46,6 +46,18 @@ impl Target {
         }
     }
 
+    /// The operators' addresses of the ready pods. Each forwards to the leader, so one is enough while an update
+    /// adds or removes that port. Without any, the client ports serve the reconciler.
+    pub(crate) fn operator_addresses(&self, set: &StatefulSet) -> Vec<String> {
+        let ready = set.pods.iter().filter(|pod| pod.is_ready);
+        ready.filter_map(|pod| self.operator_address(pod)).collect()
+    }
+
+    pub(crate) fn operator_address(&self, pod: &Pod) -> Option<String> {
+        let domain = self.peers_dns.as_ref()?.trim_matches('.');
+        Some(format!("{}.{domain}:{}", pod.name, pod.operator_port?))
+    }
+
     /// Rejects settings with which a replica would not start, or which it would ignore.
     pub(crate) fn check_settings(&self) -> Result<(), Error> {
         let Some(text) = &self.replica_settings else {
@@ -70,4 +82,39 @@ impl Target {
 /// Whether the reconciler can operate a StatefulSet of this size.
 pub fn is_supported_size(replicas: usize) -> bool {
     replicas == 3 || replicas == VOTERS_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_ready_pod_with_the_setting_has_an_operator_address() {
+        let pod = |name: &str, ready: &str, variable: &str, value: &str| {
+            json!({
+                "metadata": {"name": name},
+                "spec": {"containers": [{"env": [{"name": variable, "value": value}]}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            })
+        };
+        let pods = [
+            pod("q-0", "True", "QUORATE_OPERATOR_ADDRESS", ":2381"),
+            pod("q-1", "False", "QUORATE_OPERATOR_ADDRESS", ":2381"),
+            pod("q-2", "True", "QUORATE_OPERATOR_ADDRESS", "off"),
+            pod("q-3", "True", "QUORATE_HTTP", ":9091"),
+            pod("q-4", "True", "QUORATE_OPERATOR_ADDRESS", "[::]:7000"),
+        ];
+        let target = Target {
+            statefulset: "q".to_owned(),
+            peers_dns: Some("peers.ours.svc.".to_owned()),
+            replica_settings: None,
+            service_account_dir: PathBuf::new(),
+        };
+        assert_eq!(
+            target.operator_addresses(&StatefulSet::parse(&json!({}), &pods)),
+            ["q-0.peers.ours.svc:2381", "q-4.peers.ours.svc:7000"]
+        );
+    }
 }
