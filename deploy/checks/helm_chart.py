@@ -42,6 +42,7 @@ FEATURES = {
         "--set=extraPorts[0].name=api,extraPorts[0].port=8080,extraPorts[0].servicePort=80",
         "--set=extraPorts[1].name=on,extraPorts[1].port=8081,programService.type=NodePort,programService.annotations.a=b",
     ],
+    "the operators' port": ["--set=operatorPort=true,backup.enabled=true"],
     "placement and policy": [
         "--set=placement.nodeSelector.a=b,placement.tolerations[0].operator=Exists,placement.priorityClassName=a",
         "--set=image.pullSecrets[0]=a,storage.className=a,podAnnotations.a=b,reconciler.continuous=true",
@@ -61,6 +62,11 @@ REJECTED = {
     "extraPorts[0].name=api,extraPorts[0].port=2380": "the port 2380 is taken",
     "extraPorts[0].name=a,extraPorts[0].port=80,extraPorts[1].name=b,extraPorts[1].port=81,extraPorts[1].servicePort=80": "servicePort 80",
     "networkPolicy.privateClientPort=true,networkPolicy.enabled=false": "needs networkPolicy.enabled",
+    "operatorPort=true,networkPolicy.enabled=false": "needs networkPolicy.enabled",
+    "operatorPort=true,extraPorts[0].name=api,extraPorts[0].port=2381": "the port 2381 is taken",
+    "operatorPort=true,extraPorts[0].name=operators,extraPorts[0].port=80": "the name operators is taken",
+    "settings.operator_address=:2381": "use operatorPort",
+    "extraEnv[0].name=QUORATE_OPERATOR_ADDRESS": "set by the chart",
     "extraEnv.A=b": "extraEnv",
     "extraEnv[0].name=A,extraEnv[0].value=1": "string",
     "extraEnv[0].name=QUORATE_DATA_DIR": "set by the chart",
@@ -123,6 +129,10 @@ def render(arguments: list[str]) -> list[Object]:
 def stateful_set(objects: list[Object]) -> Object:
     spec: Object = next(each["spec"] for each in objects if each["kind"] == "StatefulSet")
     return spec
+
+
+def named(objects: list[Object], kind: str, name: str) -> Object:
+    return next(each for each in objects if (each["kind"], each["metadata"]["name"]) == (kind, name))
 
 
 def lint() -> Iterator[str]:
@@ -258,11 +268,11 @@ def own_arguments() -> Iterator[str]:
                 yield f"with {values}, args={value} must change the replicas' arguments, and nothing else"
 
 
-def admitted(objects: list[Object]) -> dict[int, list[str] | None]:
+def admitted(objects: list[Object], policy: str = "quorate") -> dict[int, list[str] | None]:
     """For each port that the network policy opens, the names of the pods that may reach it; None for everyone."""
     (container,) = stateful_set(objects)["template"]["spec"]["containers"]
     numbers = {port["name"]: port["containerPort"] for port in container["ports"]}
-    rules = next(each["spec"]["ingress"] for each in objects if each["kind"] == "NetworkPolicy")
+    rules = named(objects, "NetworkPolicy", policy)["spec"]["ingress"]
     return {
         numbers[port["port"]]: [next(iter(peer["podSelector"]["matchLabels"].values())) for peer in rule.get("from", [])] or None
         for rule in rules
@@ -289,6 +299,39 @@ def own_ports() -> Iterator[str]:
         yield f"the program's Service is {services}"
 
 
+def operator_policy() -> Iterator[str]:
+    label = "[0].podSelector.matchLabels.app"
+    own = ["quorate", "quorate-tools"]
+    default = {2379: None, 2380: ["quorate"], 2381: own, 2382: ["quorate"], 9091: None}
+    cases: dict[str, dict[int, list[str]]] = {
+        "networkPolicy.operatorsFrom=null": {},
+        f"networkPolicy.operatorsFrom{label}=admin": {2381: ["admin", *own]},
+        f"networkPolicy.clientsFrom{label}=workers": {2379: ["workers", *own]},
+    }
+    for setting, changes in cases.items():
+        objects = render([f"--set=operatorPort=true,{setting}"])
+        found = admitted(objects, "quorate-operators")
+        if found != default | changes or admitted(objects) | {2381: found[2381]} != found:
+            yield f"with {setting}, the network policies admit {admitted(objects)} and {found}"
+    # The policy outlasts the value, so it must not select the later pods.
+    selector = named(objects, "NetworkPolicy", "quorate-operators")["spec"]["podSelector"]["matchLabels"]
+    for is_on in (True, False):
+        labels = stateful_set(render([f"--set=operatorPort={is_on}"]))["template"]["metadata"]["labels"]
+        if (selector.items() <= labels.items()) != is_on:
+            yield f"with operatorPort={is_on}, the pods have the labels {labels}, and the policy selects {selector}"
+
+
+def operator_seeds() -> Iterator[str]:
+    for values in ([], FEATURES["restore, TLS and auth"]):
+        objects = render([*values, *FEATURES["the operators' port"]])
+        backup = named(objects, "CronJob", "quorate-backup")["spec"]["jobTemplate"]["spec"]
+        for what, spec in {"a backup": backup, "a command in a replica's pod": stateful_set(objects)}.items():
+            variables = spec["template"]["spec"]["containers"][0]["env"]
+            (seeds,) = (each["value"] for each in variables if each["name"] == "QUORATE_SEEDS")
+            if not all(seed.endswith(":2381") for seed in seeds.split(",")):
+                yield f"with {values}, {what} dials {seeds}"
+
+
 CHECKS = {
     "the chart passes helm lint": lint,
     f"the chart rejects {len(REJECTED)} bad values": bad_values,
@@ -306,6 +349,8 @@ CHECKS = {
     "only the replicas get a user's variables and files": own_variables_and_files,
     "only the replicas get a user's arguments": own_arguments,
     "a program's ports have a Service, and the policy opens no other port": own_ports,
+    "only the chart's own pods and chosen ones reach the operators' port": operator_policy,
+    "backups and commands dial the operators' port": operator_seeds,
 }
 
 

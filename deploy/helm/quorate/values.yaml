@@ -96,6 +96,10 @@ auth:
   # Require a login for the coordinator API too.
   requireLogin: true
 
+# Serve only what workers need on port 2379, and everything on port 2381, which only the chart's own pods and those of
+# networkPolicy.operatorsFrom may reach. etcd clients, such as Milvus, then need port 2381.
+operatorPort: false
+
 networkPolicy:
   # Only the replicas may reach ports 2380 and 2382.
   enabled: true
@@ -104,6 +108,8 @@ networkPolicy:
   monitoringFrom: []
   # The same for extraPorts.
   programFrom: []
+  # Who else may reach port 2381, with operatorPort. Empty for no other pod.
+  operatorsFrom: []
   # Even if clientsFrom is empty, only the chart's own pods may reach port 2379.
   privateClientPort: false
 

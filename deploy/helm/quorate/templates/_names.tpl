@@ -93,5 +93,7 @@ recover-{{ list (toJson .Values.recover.id | trimAll "\"") .Values.recover.from 
 {{- if hasKey $variables "QUORATE_LEADER_PRIORITY" }}{{ fail "set either leaderPriorities or settings.leader_priority" }}{{ end }}
 {{- $_ := set $variables "QUORATE_LEADER_PRIORITY" (join "," $priorities) }}
 {{- end }}
+{{- if hasKey $variables "QUORATE_OPERATOR_ADDRESS" }}{{ fail "settings.operator_address is set by the chart; use operatorPort" }}{{ end }}
+{{- if .Values.operatorPort }}{{ $_ := set $variables "QUORATE_OPERATOR_ADDRESS" ":2381" }}{{ end }}
 {{- toJson $variables }}
 {{- end }}

@@ -80,6 +80,8 @@ The spec of a pod that runs one command against the cluster. Takes `root` (the c
 {{- $tls := include "quorate.tlsSecret" $root }}
 {{- $clientTls := $root.Values.tls.clientSecretName }}
 {{- $auth := $root.Values.auth }}
+{{- /* The reconciler finds the operators' port in each pod's spec, because only some pods have it during an update. */}}
+{{- $port := and $root.Values.operatorPort (not .kubernetes) | empty | ternary "" ":2381" }}
 {{- $optional := .optionalSecrets | default false -}}
 serviceAccountName: {{ $name }}{{ if .kubernetes }}-reconciler{{ end }}
 automountServiceAccountToken: {{ .kubernetes | default false }}
@@ -92,7 +94,7 @@ containers:
     env:
       {{- include "quorate.namespaceEnv" $root | nindent 6 }}
       - name: QUORATE_SEEDS
-        value: {{ range until 5 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.$(QUORATE_PEERS_DNS){{ end }}
+        value: {{ range until 5 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.$(QUORATE_PEERS_DNS){{ $port }}{{ end }}
       {{- if $tls }}
       - name: QUORATE_TLS_CA
         value: /etc/quorate/tls/ca.crt

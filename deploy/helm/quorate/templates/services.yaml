@@ -13,6 +13,9 @@ spec:
     - {name: peers, port: 2380, targetPort: peers}
     - {name: liveness, port: 2382, targetPort: liveness}
     - {name: http, port: 9091, targetPort: http}
+    {{- if .Values.operatorPort }}
+    - {name: operators, port: 2381, targetPort: operators}
+    {{- end }}
 {{- $protocol := include "quorate.tlsSecret" . | empty | ternary ", appProtocol: kubernetes.io/h2c" "" }}
 ---
 # One address for all ready replicas.
@@ -26,6 +29,9 @@ spec:
     {{- include "quorate.selector" . | nindent 4 }}
   ports:
     - {name: clients, port: 2379, targetPort: clients{{ $protocol }}}
+    {{- if .Values.operatorPort }}
+    - {name: operators, port: 2381, targetPort: operators{{ $protocol }}}
+    {{- end }}
 {{- /* Three are enough for five replicas too, of which only two may fail. */}}
 {{- range until 3 }}
 ---
@@ -43,6 +49,9 @@ spec:
     statefulset.kubernetes.io/pod-name: {{ include "quorate.name" $ }}-{{ . }}
   ports:
     - {name: clients, port: 2379, targetPort: clients{{ $protocol }}}
+    {{- if $.Values.operatorPort }}
+    - {name: operators, port: 2381, targetPort: operators{{ $protocol }}}
+    {{- end }}
 {{- end }}
 {{- with .Values.extraPorts }}
 {{- $service := $.Values.programService | default dict }}

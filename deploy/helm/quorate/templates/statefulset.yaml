@@ -38,6 +38,9 @@ spec:
     metadata:
       labels:
         {{- include "quorate.selector" . | nindent 8 }}
+        {{- if .Values.operatorPort }}
+        quorate/operator-port: "true"
+        {{- end }}
       annotations:
         {{- toYaml $annotations | nindent 8 }}
     spec:
@@ -124,7 +127,11 @@ spec:
               value: /etc/quorate/tls/ca.crt
             # For commands that are run in the pod: the certificate does not name 127.0.0.1.
             - name: QUORATE_SEEDS
-              value: $(QUORATE_NAME).$(QUORATE_PEERS_DNS)
+              value: $(QUORATE_NAME).$(QUORATE_PEERS_DNS){{ if .Values.operatorPort }}:2381{{ end }}
+            {{- else if .Values.operatorPort }}
+            # For commands that are run in the pod.
+            - name: QUORATE_SEEDS
+              value: 127.0.0.1:2381
             {{- end }}
             {{- if .Values.tls.clientSecretName }}
             - name: QUORATE_TLS_CLIENT_CA
@@ -155,6 +162,9 @@ spec:
             - {name: peers, containerPort: 2380}
             - {name: liveness, containerPort: 2382}
             - {name: http, containerPort: 9091}
+            {{- if .Values.operatorPort }}
+            - {name: operators, containerPort: 2381}
+            {{- end }}
             {{- range .Values.extraPorts }}
             - {name: {{ .name | quote }}, containerPort: {{ .port }}}
             {{- end }}

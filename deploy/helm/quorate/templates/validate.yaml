@@ -57,7 +57,7 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- end }}
 {{- range .Values.extraEnv }}
 {{- $isOwnSetting := and (hasPrefix "QUORATE_" .name) (regexMatch $ownSettings (trimPrefix "QUORATE_" .name | lower)) }}
-{{- if or $isOwnSetting (hasKey $settings .name) (has .name (list "NAMESPACE" "QUORATE_SEEDS")) }}
+{{- if or $isOwnSetting (hasKey $settings .name) (has .name (list "NAMESPACE" "QUORATE_SEEDS" "QUORATE_OPERATOR_ADDRESS")) }}
 {{- fail (printf "extraEnv: %s is set by the chart" .name) }}
 {{- end }}
 {{- end }}
@@ -78,6 +78,7 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- end }}
 {{- /* A second name for one of the replica's ports would open it to everyone. */}}
 {{- $taken := list "name clients" "name peers" "name liveness" "name http" "port 2379" "port 2380" "port 2382" "port 9091" }}
+{{- if .Values.operatorPort }}{{ $taken = concat $taken (list "name operators" "port 2381") }}{{ end }}
 {{- range .Values.extraPorts }}
 {{- range list (print "name " .name) (print "port " (int .port)) (print "servicePort " (.servicePort | default .port | int)) }}
 {{- if has . $taken }}
@@ -88,4 +89,7 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- end }}
 {{- if and .Values.networkPolicy.privateClientPort (not .Values.networkPolicy.enabled) }}
 {{- fail "networkPolicy.privateClientPort needs networkPolicy.enabled" }}
+{{- end }}
+{{- if and .Values.operatorPort (not .Values.networkPolicy.enabled) }}
+{{- fail "operatorPort needs networkPolicy.enabled, or every pod could reach that port" }}
 {{- end }}
