@@ -1,0 +1,149 @@
+"""Workers with the least permission, while the replicas turn on `operator_address` and `require_permissions`."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import grpc
+import launcher
+import pytest
+from pools import Pool
+from quorate.v1 import pool_pb2
+from quorate.v1.pool_pb2_grpc import PoolsStub
+from quorate_worker import Login
+from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster
+
+pytestmark = pytest.mark.slow
+Built = Callable[[str], str]
+
+
+class RightsCluster(Cluster):
+    """A cluster with authentication, which starts without the two settings."""
+
+    def __init__(self, program: str, directory: Path) -> None:
+        super().__init__(program, directory, login=Login("root", "secret"))
+        # For each replica, the address that serves everything.
+        self.full_addresses = dict(self.addresses)
+
+    def etcdctl(self, command: str) -> None:
+        program = Path(os.environ.get("QUORATE_ETCD_BIN", ""), "etcdctl")
+        flags = [f"--endpoints={self.full_address()}", "--user=root:secret", f"--command-timeout={WAIT_SECONDS}s"]
+        subprocess.run([program, *flags, *command.split()], check=True, env=ENVIRONMENT)
+
+    def add_worker_user(self, pool: str) -> None:
+        self.etcdctl("role add worker")
+        self.etcdctl(f"role grant-permission worker read /quorate/pools/{pool}")
+        self.etcdctl("user add worker:word")
+        self.etcdctl("user grant-role worker worker")
+
+    def full_address(self) -> str:
+        return self.full_addresses[min(self.processes)]
+
+    def start_again(self, name: str) -> None:
+        address = self.full_addresses[name]
+        settings = {"operator_address": address, "require_permissions": "true"}
+        self.start(name, **({} if address == self.addresses[name] else settings))
+        launcher.wait_for(f"{name} to be ready", lambda: self.fetch(name, "/readyz"), OSError)
+
+    def turn_settings_on(self, name: str) -> None:
+        self.stop(name, by=signal.SIGTERM)
+        self.full_addresses[name] = f"{HOST}:{launcher.free_port()}"
+        self.start_again(name)
+
+
+class RightsPool(Pool):
+    """Makes the test's own calls at one address, because the Python client would move to the leader's client port."""
+
+    def call(self, method: str, **fields: object) -> Any:
+        return self.call_at(self.cluster.full_address(), "root:secret", method, **fields)
+
+    def call_at(self, address: str, user: str, method: str, **fields: object) -> Any:
+        login = dict(zip(("name", "password"), user.split(":"), strict=True))
+        token = json.loads(launcher.fetch(f"http://{self.cluster.full_address()}/v3/auth/authenticate", login))["token"]
+        request = getattr(pool_pb2, f"{method}Request")(pool=self.name, **fields)
+        with grpc.insecure_channel(address) as channel:
+            metadata = [("token", token), ("quorate-forward", "leader")]
+            return getattr(PoolsStub(channel), method)(request, metadata=metadata, timeout=WAIT_SECONDS)
+
+
+@pytest.fixture(params=["rust", "python", "go", "released-rust", "released-python", "released-go"])
+def program(request: pytest.FixtureRequest, built: Built) -> list[str | Path]:
+    is_released, _, language = request.param.rpartition("-")
+    if not is_released:
+        return [sys.executable, Path(__file__).with_name("worker.py")] if language == "python" else [built(f"{language}-worker")]
+    directory = Path(built("released-workers"))
+    if language == "python":
+        return ["env", f"PYTHONPATH={directory / 'python'}", sys.executable, directory / "worker.py"]
+    return [directory / f"{language}-worker"]
+
+
+@pytest.fixture
+def cluster(built: Built, tmp_path: Path) -> Iterator[RightsCluster]:
+    with RightsCluster(built("quorate"), tmp_path) as cluster:
+        cluster.wait_until_whole()
+        for command in ("user add root:secret", "user grant-role root root", "auth enable"):
+            cluster.etcdctl(command)
+        yield cluster
+
+
+@pytest.fixture
+def pool(cluster: RightsCluster, program: list[str | Path]) -> Iterator[RightsPool]:
+    with RightsPool(cluster, program) as pool:
+        yield pool
+
+
+def test_workers_keep_their_items_while_the_settings_are_turned_on(pool: RightsPool, cluster: RightsCluster) -> None:
+    def kill_leader() -> None:
+        leader = cluster.leader()
+        cluster.kill(leader)
+        cluster.start_again(leader)
+
+    def check_workers() -> None:
+        """Each worker still runs its items with the same tokens, and obeys a new order."""
+        before = set(runs)
+        count = len(before) // 2 + 1
+        pool.put([f"a{count}", f"b{count}"])
+        runs.update(pool.settle(one=count, two=count))
+        assert runs == pool.running() > before
+
+    runs: set[tuple[str, str, int]] = set()
+    cluster.add_worker_user(pool.name)
+    pool.start("one", QUORATE_USER="worker:word")
+    pool.start("two", mode="lax", QUORATE_USER="worker:word")
+    launcher.wait_for("both workers", lambda: len(pool.members()) == 2)
+    check_workers()
+    kill_leader()
+    check_workers()
+    for name in cluster.members:
+        cluster.turn_settings_on(name)
+        check_workers()
+    kill_leader()
+    check_workers()
+
+    for address, user in ((cluster.addresses["a"], "root:secret"), (cluster.full_addresses["a"], "worker:word")):
+        with pytest.raises(grpc.RpcError) as denial:
+            pool.call_at(address, user, "PutPoolItem", key="denied")
+        assert denial.value.code() == grpc.StatusCode.PERMISSION_DENIED
+
+    # The least permission is also enough to drain, and to start.
+    pool.workers["two"].terminate()
+    assert pool.workers["two"].wait(WAIT_SECONDS) == 0
+    pool.start("three", QUORATE_USER="worker:word")
+    pool.settle(one=len(runs) // 2, three=len(runs) // 2)
+
+
+def test_a_worker_without_the_permission_fails_at_its_start(pool: RightsPool, cluster: RightsCluster) -> None:
+    cluster.add_worker_user("another")
+    for name in cluster.members:
+        cluster.turn_settings_on(name)
+    pool.put("a")
+    # With this TTL, a worker that retried would outlast the wait.
+    worker = pool.start("one", ttl=600, stderr=subprocess.PIPE, QUORATE_USER="worker:word")
+    assert f"/quorate/pools/{pool.name}" in worker.communicate(timeout=WAIT_SECONDS)[1]
+    assert worker.returncode == 1
+    assert not pool.members()
