@@ -1,21 +1,36 @@
-"""examples/scheduler as a StatefulSet: its leader is killed, and the next leader's pod is deleted, while jobs arrive."""
+"""examples/scheduler as a StatefulSet: while jobs arrive, its leaders fail, its operators' port is turned off and on, and it grows."""
 
 import json
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
-from cluster import leader
+from cluster import fails, leader
 from namespace import ROOT, Namespace
 from release import BACKUPS, Release
 from workers_scenario import roll_out_workers
 
+VARIABLES_AND_FILES = """
+extraEnv:
+  - name: API_TOKEN
+    valueFrom:
+      secretKeyRef: {name: scheduler, key: token}
+envFrom:
+  - configMapRef: {name: scheduler}
+extraVolumes:
+  - name: credentials
+    secret: {secretName: scheduler}
+extraVolumeMounts:
+  - {name: credentials, mountPath: /etc/scheduler, readOnly: true}
+"""
+
 
 def install(namespace, release):
-    """Installs the chart with the values that the manual shows."""
+    """Installs the chart with the values that the manual shows, and with variables and a file for the program."""
     values = namespace.directory / "values.yaml"
-    values.write_text((ROOT / "docs/build/production.md").read_text().split("```yaml")[1].split("```")[0])
+    values.write_text((ROOT / "docs/build/production.md").read_text().split("```yaml")[1].split("```")[0] + VARIABLES_AND_FILES)
     namespace.kubectl("create", "secret", "generic", "scheduler", "--from-literal=token=sesame")
     # The chart's own variable must win, or no replica would start.
     namespace.kubectl("create", "configmap", "scheduler", "--from-literal=BUCKET=jobs", "--from-literal=QUORATE_NAME=wrong")
@@ -50,6 +65,29 @@ def fail_leaders(namespace, accepted):
     wait_for_jobs()
 
 
+def check_client_port(namespace):
+    """Every pod's client port denies an operator's calls, and says where to make them."""
+    for pod in namespace.pods:
+        for command in ("snapshot save -", "member remove quorate-1", "table list", "pool delete shards 0"):
+            run = partial(namespace.kubectl, "exec", pod, "--", "quorate", *command.split(), "--seeds=127.0.0.1:2379")
+            assert "2381" in (denial := fails(run)), denial
+
+
+def change_cluster(namespace, release):
+    check_client_port(namespace)
+    # During each of these updates, only some pods have the operators' port.
+    release.upgrade("operatorPort=false")
+    namespace.kubectl("exec", "quorate-0", "--", "quorate", "table", "list", "--seeds=127.0.0.1:2379")
+    # The reconciler has needed this policy to reach the old pods. The kit enforces none.
+    namespace.get("networkpolicy", "quorate-operators")
+    release.upgrade("operatorPort=true")
+    release.scale(5)
+    namespace.wait_for_dns()
+    check_client_port(namespace)
+    release.test()
+    release.back_up("backup-of-five")
+
+
 def scenario(namespace, binary):
     release = Release(namespace)
     install(namespace, release)
@@ -77,6 +115,7 @@ def scenario(namespace, binary):
         submitting = background.submit(submit)
         try:
             fail_leaders(namespace, accepted)
+            change_cluster(namespace, release)
         finally:
             done.set()
             submitting.result()
