@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,25 +65,27 @@ type bench struct {
 	fleet    fleet
 }
 
-// measure returns an error if a process fails. Any other failure is a result.
+// measure returns an error only if the cluster does not start, or a process of the fleet fails. Any other failure is a result.
 func measure(target store, directory string) (r record, err error) {
 	cluster, err := launcher.OnLoopback(directory, 0, target.server()...)
 	if err != nil {
 		return r, err
 	}
 	b := bench{store: target, replicas: cluster.Replicas}
-	defer func() { err = errors.Join(err, launcher.Stop(syscall.SIGKILL, b.replicas...)) }()
-	if err := start(b.replicas...); err != nil {
-		return r, err
+	if err = start(b.replicas...); err == nil {
+		b.fleet, err = startFleet(launcher.Endpoints(b.replicas))
 	}
-	if b.fleet, err = startFleet(launcher.Endpoints(b.replicas)); err != nil {
-		return r, err
+	if err != nil {
+		return r, errors.Join(err, launcher.Stop(syscall.SIGKILL, b.replicas...))
 	}
 	r = record{System: *system, Clients: *size, Items: *itemsEach}
-	if err := b.run(&r); err != nil {
-		r.Failed = err.Error()
+	failure := b.run(&r)
+	err = b.fleet.stop()
+	// A run that fails after a kill leaves that replica dead, which Stop would report too.
+	if failure = cmp.Or(failure, launcher.Stop(syscall.SIGKILL, b.replicas...)); failure != nil {
+		r.Failed = failure.Error()
 	}
-	return r, b.fleet.stop()
+	return r, err
 }
 
 func (b bench) run(r *record) error {
