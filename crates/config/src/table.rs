@@ -71,7 +71,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("operator-address", "ADDRESS", Some("off"),
         "Address for operators, such as `127.0.0.1:2381`, or `off`. With it, the client port serves only \
          what workers need; the etcd API, backups and changes of pools or members are served only here. \
-         Without a host, all interfaces"),
+         Without a host, that of `--bind`"),
     setting("tls-cert", "FILE", None,
         "This replica's certificate (PEM). With the key and the CA, it enables TLS on every port \
          except HTTP. The files are reloaded when they change"),

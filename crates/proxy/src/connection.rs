@@ -164,6 +164,11 @@ impl Http2Connection {
             connection.supports_request_ids = match status.map(|status| status.code()) {
                 Some(Code::Ok) => true,
                 Some(Code::Unimplemented) => false,
+                Some(Code::PermissionDenied) => {
+                    return Err(
+                        "the replica has operator_address, which the proxy does not support".to_owned(),
+                    );
+                }
                 other => return Err(format!("unexpected gRPC status {other:?}")),
             };
             Ok((connection, report?))

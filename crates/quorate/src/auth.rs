@@ -68,6 +68,16 @@ pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
     warnings
 }
 
+/// Waits until the replica is ready, because only then does it know whether authentication is on.
+pub(crate) async fn warn_of_open_tables(replica: Replica) {
+    if replica.ready().await.is_ok() && !replica.kv_auth_is_on() {
+        tracing::warn!(
+            "anyone who can reach the client port can delete this program's tables, take a backup and remove a \
+             member; set operator_address, for example to 127.0.0.1:2381, or turn on authentication"
+        );
+    }
+}
+
 /// Logs the warnings whenever authentication is turned on. Never returns.
 pub(crate) async fn log_warnings(replica: Replica) {
     let mut is_logged = false;

@@ -197,7 +197,7 @@ impl Builder {
         self
     }
 
-    /// Serves operators at this `host:port`, or `:port` for all interfaces, with the client port's TLS. Off by default.
+    /// Serves operators at this `host:port`, or at `:port` on [`Self::bind`], with the client port's TLS. Off by default.
     ///
     /// The client port then serves only what a worker or a caller needs: the program's own services, finding the
     /// leader, logins, sessions, routes and role elections. The etcd API, backups, and changes of pools, the catalog and

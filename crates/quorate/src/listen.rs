@@ -41,6 +41,9 @@ pub(crate) struct ListenAddresses {
 pub(crate) struct OpenPorts {
     pub(crate) replica: Listeners,
     pub(crate) clients: Listener,
+    pub(crate) operators: Option<Listener>,
+    /// Whether other hosts can reach a client port that serves every method.
+    pub(crate) is_exposed: bool,
     pub(crate) http: Option<Listener>,
     /// The channel for passing the replica's view of the membership to [`stored_liveness_port`].
     pub(crate) members: oneshot::Sender<watch::Receiver<Vec<Member>>>,
@@ -116,13 +119,28 @@ pub(crate) async fn listen(
             .into_iter()
             .map(|listener| divert_tunnels(listener, relay, false)),
     );
+    let mut operators = None;
+    if let Some(address) = &addresses.operators {
+        let host = if address.starts_with(':') { host } else { "" };
+        let listeners = open(network, Port::Clients, &[format!("{host}{address}")], wildcard).await?;
+        operators = Some(tls.client_listener(merge(listeners)));
+    }
     let http = open(network, Port::Http, &addresses.http, wildcard).await?;
     Ok(OpenPorts {
         replica,
+        is_exposed: operators.is_none() && clients.iter().any(is_on_network),
         clients: merge(clients),
+        operators,
         http: (!http.is_empty()).then(|| merge(http)),
         members,
     })
+}
+
+fn is_on_network(listener: &Listener) -> bool {
+    let address = listener.local_address().unwrap_or_default();
+    address
+        .parse()
+        .is_ok_and(|address: SocketAddr| !address.ip().is_loopback())
 }
 
 /// Listens on each address. An address of the form `:port` gets `wildcard` as its host.

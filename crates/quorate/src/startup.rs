@@ -143,6 +143,8 @@ impl StartOptions {
         let OpenPorts {
             replica: listeners,
             clients,
+            operators,
+            is_exposed,
             http,
             members,
         } = listen::listen(
@@ -155,6 +157,9 @@ impl StartOptions {
         )
         .await?;
         let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
+        let operator_address = operators
+            .as_ref()
+            .and_then(|listener| listener.local_address().ok());
         // A store of the caller's may be simulated or in memory, so the process's size says nothing about it.
         let memory = matches!(storage, Storage::Directory(_)).then(crate::allocator::process_memory);
         let (store, etcd_check) = match storage {
@@ -185,6 +190,8 @@ impl StartOptions {
         let stats_store = Arc::clone(&store);
         let requires_client_auth = self.is_login_required || self.tls.requires_client_certificates();
         let (health, hooks) = self.application.health(&self.version, requires_client_auth);
+        let exposes_tables =
+            is_exposed && self.application.uses_tables() && !self.tls.requires_client_certificates();
         let requests = Arc::new(RequestLog::new(self.request_log));
         let environment = Environment {
             requests: Arc::clone(&requests),
@@ -210,7 +217,11 @@ impl StartOptions {
         // The listener needs the member list only if Raft and liveness (crash detection) connections share a
         // port. Otherwise there is no receiver, so ignore the error.
         let _ = members.send(replica.members());
-        let listeners = quorate_server::Listeners { clients, http };
+        let listeners = quorate_server::Listeners {
+            clients,
+            operators,
+            http,
+        };
         let scheme = tls.scheme();
         let tokens = TokenChecker::new(replica.clone(), Arc::clone(&self.clock), self.token_ttl)
             .client_cert_user(self.client_cert_user);
@@ -267,9 +278,17 @@ impl StartOptions {
         if let Some(memory) = memory {
             replica.monitor_memory(memory);
         }
-        tracing::info!(name = %own_config.name, clients = own_config.client_address, "replica started");
+        tracing::info!(
+            name = %own_config.name,
+            clients = own_config.client_address,
+            operators = operator_address,
+            "replica started"
+        );
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
+        if exposes_tables {
+            tasks.spawn(auth::warn_of_open_tables(replica.clone()));
+        }
         if let Some(check) = etcd_check {
             tasks.spawn(check.run(replica.clone()));
         }

@@ -6,6 +6,7 @@
 //!
 //! - `server` accepts connections, and starts and stops everything.
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.
+//! - `audience` separates workers from operators, by the classes of methods in `access`.
 //! - `divert` detects a request for a tunnel to the leader, and `relay` serves it.
 //! - `forwarding` passes a call on to the replica that its header names.
 //! - `requests` logs slow and audited requests, and counts those of each client.
@@ -13,6 +14,8 @@
 //! - `console` collects the console's data.
 
 mod accept;
+mod access;
+mod audience;
 mod authority;
 pub mod cluster_status;
 mod connection_end;
@@ -38,6 +41,7 @@ mod streams;
 pub mod tables;
 
 pub use accept::accept;
+pub use access::WorkersOnly;
 pub use console::report::program_report_of;
 pub use descriptors::check_descriptors;
 pub use divert::divert_tunnels;

@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::accept::{ConnectionLimits, accept, accept_with_permits};
+use crate::audience::{Audience, Entrance};
 use crate::connection_end::{EndRecordingStream, classify};
 use crate::console::{Console, ConsoleSources};
 use crate::environment::{Environment, SessionStreamLookup};
@@ -36,7 +37,7 @@ use crate::limits::{
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
 use crate::streams::ConnectionService;
-use crate::{health, http};
+use crate::{access, health, http};
 
 /// How long [`Server::close`] waits for cancelled tasks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +46,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Listeners {
     /// For gRPC and etcd's HTTP API.
     pub clients: Listener,
+    /// With this listener, `clients` serves only what workers need.
+    pub operators: Option<Listener>,
     /// For probes, metrics and the console. `None` if the HTTP port is disabled.
     pub http: Option<Listener>,
 }
@@ -156,26 +159,37 @@ impl Server {
             abort: abort.clone(),
         };
         tasks.spawn(receiver.run());
+        let program_services: Arc<[_]> = environment.program.services.as_slice().into();
         let routers = http::routers(replica, routes.clone(), environment, console);
-        let connections = ConnectionHandler {
-            routes,
-            forwarder: Some(forwarder.clone()),
-            http_routes: routers.client_port,
-            streams_max: STREAMS_PER_CONNECTION_MAX,
-            keepalive: server.options.keepalive,
-            client_tasks: server.clients.clone(),
-            draining: server.draining.clone(),
-            abort: abort.clone(),
+        let serve_port = |listener, audience, http_routes| {
+            let entrance = Entrance {
+                audience,
+                forwarder: forwarder.clone(),
+                program_services: Arc::clone(&program_services),
+            };
+            let connections = ConnectionHandler {
+                routes: routes.clone(),
+                entrance: Some(Arc::new(entrance)),
+                http_routes,
+                streams_max: STREAMS_PER_CONNECTION_MAX,
+                keepalive: server.options.keepalive,
+                client_tasks: server.clients.clone(),
+                draining: server.draining.clone(),
+                abort: abort.clone(),
+            };
+            let serve = move |stream| connections.clone().serve(stream);
+            let (clients, draining) = (server.clients.clone(), server.draining.clone());
+            let permits = Arc::clone(&permits);
+            tasks.spawn(accept_with_permits(listener, permits, clients, draining, serve));
         };
-        let serve = move |stream| connections.clone().serve(stream);
-        let (clients, draining) = (server.clients.clone(), server.draining.clone());
-        tasks.spawn(accept_with_permits(
-            listeners.clients,
-            permits,
-            clients,
-            draining,
-            serve,
-        ));
+        match listeners.operators {
+            None => serve_port(listeners.clients, Audience::Everyone, routers.client_port),
+            Some(operators) => {
+                let workers = Audience::Workers(routes.failing_with(access::denial));
+                serve_port(listeners.clients, workers, routers.workers_only);
+                serve_port(operators, Audience::Operators, routers.client_port);
+            }
+        }
         // Serve the HTTP port outside the client runtime, so that probes respond under any client load.
         drop(entered);
         if let Some(listener) = listeners.http {
@@ -243,7 +257,7 @@ async fn end_streams_on_fault(replica: Replica, stopping: CancellationToken) {
 #[derive(Clone)]
 struct ConnectionHandler {
     routes: MeteredRoutes,
-    forwarder: Option<Forwarder>,
+    entrance: Option<Arc<Entrance>>,
     http_routes: Router,
     streams_max: u32,
     keepalive: Keepalive,
@@ -266,7 +280,7 @@ impl ConnectionHandler {
         let open_streams = TaskTracker::new();
         let service = ConnectionService {
             routes: self.routes.clone(),
-            forwarder: self.forwarder.clone(),
+            entrance: self.entrance.clone(),
             http_routes: self.http_routes.clone(),
             connection: served.connection(),
             certificate_name,
@@ -386,7 +400,7 @@ mod tests {
                 &[],
                 &[],
             ),
-            forwarder: None,
+            entrance: None,
             http_routes: Router::new(),
             streams_max: 3,
             keepalive: Keepalive::default(),

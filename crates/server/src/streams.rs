@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::future::ready;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::response::IntoResponse;
@@ -19,14 +20,14 @@ use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tower::ServiceExt;
 
-use crate::forwarding::Forwarder;
+use crate::audience::Entrance;
 use crate::metrics::MeteredRoutes;
 
 /// Routes the requests of a connection, of either HTTP version.
 pub(crate) struct ConnectionService {
     pub(crate) routes: MeteredRoutes,
     /// Without one, this replica serves every call.
-    pub(crate) forwarder: Option<Forwarder>,
+    pub(crate) entrance: Option<Arc<Entrance>>,
     pub(crate) http_routes: Router,
     pub(crate) connection: Connection,
     pub(crate) certificate_name: Option<CertificateName>,
@@ -61,8 +62,8 @@ impl ConnectionService {
             request.extensions_mut().insert(name.clone());
         }
         if is_grpc {
-            return match &self.forwarder {
-                Some(forwarder) => forwarder.call(request.map(Body::new)),
+            return match &self.entrance {
+                Some(entrance) => entrance.call(request.map(Body::new)),
                 None => self.routes.call(request),
             };
         }

@@ -107,6 +107,8 @@ writes! {
 
 /// A validated write from a stream, with the function that converts its reply.
 pub(crate) struct StreamedWrite {
+    /// The path of the unary method that does the same.
+    pub(crate) path: &'static str,
     pub(crate) proposal: Proposal,
     pub(crate) to_response: fn(Reply) -> Option<v1::write_response::Answer>,
 }
@@ -119,6 +121,7 @@ macro_rules! define_parse_streamed {
             use v1::write_response::Answer;
             match write {
                 $(Wrapped::$variant(write) => Ok(StreamedWrite {
+                    path: $path,
                     proposal: write.proposal().map_err(|malformed| malformed.nested_in($field))?,
                     to_response: |reply| <v1::$request as Write>::response(reply).map(Answer::$variant),
                 }),)*

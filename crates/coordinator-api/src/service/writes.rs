@@ -18,6 +18,7 @@ use prost::Message;
 use quorate_api::{encode_status, v1};
 use quorate_host::request::{Fact, note};
 use quorate_replica::Unavailable;
+use quorate_server::WorkersOnly;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -41,6 +42,7 @@ impl v1::writes_server::Writes for Writes {
         self.0.check_leader()?;
         let stream = WriteStream {
             context: self.0.clone(),
+            workers_only: request.extensions().get().copied(),
             requests: Some(request.into_inner()),
             in_flight: FuturesUnordered::new(),
             finished: false,
@@ -61,6 +63,7 @@ type WriteFuture = Pin<Box<dyn Future<Output = WriteResult> + Send>>;
 
 struct WriteStream {
     context: ServiceContext,
+    workers_only: Option<WorkersOnly>,
     /// `None` once the client has closed its side of the stream.
     requests: Option<Streaming<v1::WriteRequest>>,
     in_flight: FuturesUnordered<WriteFuture>,
@@ -91,7 +94,7 @@ impl WriteStream {
 
     /// Starts a write. Its first poll queues the proposal, so polling here preserves the arrival order.
     async fn start_write(&mut self, request: v1::WriteRequest) {
-        let mut write: WriteFuture = Box::pin(execute(self.context.clone(), request));
+        let mut write: WriteFuture = Box::pin(execute(self.context.clone(), self.workers_only, request));
         let first = poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await;
         self.in_flight.push(match first {
             Poll::Ready(result) => Box::pin(ready(result)),
@@ -109,9 +112,13 @@ async fn read(
     }
 }
 
-async fn execute(context: ServiceContext, request: v1::WriteRequest) -> WriteResult {
+async fn execute(
+    context: ServiceContext,
+    workers_only: Option<WorkersOnly>,
+    request: v1::WriteRequest,
+) -> WriteResult {
     let (tag, encoded, began) = (request.tag, request.encode_to_vec(), Instant::now());
-    let (result, code) = match propose(&context, request).await {
+    let (result, code) = match propose(&context, workers_only, request).await {
         Ok(response) => (response, Code::Ok),
         Err(WriteError::Request(status)) => (
             v1::write_response::Answer::Error(encode_status(&status)),
@@ -141,12 +148,17 @@ impl From<Malformed> for WriteError {
 
 async fn propose(
     context: &ServiceContext,
+    workers_only: Option<WorkersOnly>,
     request: v1::WriteRequest,
 ) -> Result<v1::write_response::Answer, WriteError> {
     let StreamedWrite {
+        path,
         proposal,
         to_response,
     } = parse_streamed(request.write.ok_or_else(|| Malformed::missing("write"))?)?;
+    if let Some(port) = workers_only {
+        port.check(path).map_err(WriteError::Request)?;
+    }
     context.check_leader().map_err(WriteError::Stream)?;
     let deadline = Instant::now() + WRITE_TIMEOUT;
     match context

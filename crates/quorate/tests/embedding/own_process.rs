@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use quorate::{Command, Readiness, StoreError, Table, Txn};
+use quorate::{Builder, Command, Readiness, StoreError, Table, Txn};
 
 use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
 
@@ -137,4 +137,44 @@ async fn a_slow_command_is_logged_after_many_calls_that_only_waited() {
     let log = log.0.lock().unwrap();
     assert_eq!(log.matches("Commands/slow").count(), 2, "{log}");
     assert!(log.matches("Commands/quick").count() >= 50, "{log}");
+}
+
+#[tokio::test]
+async fn only_tables_that_are_open_to_the_network_cause_a_warning() {
+    const NOTHING: Command<(), ()> = Command::new("nothing");
+    let cases: [(fn(Builder) -> Builder, usize); 4] = [
+        (|builder| builder.bind("0.0.0.0"), 1),
+        (|builder| builder, 0),
+        (
+            |builder| builder.bind("0.0.0.0").operator_address("127.0.0.1:0"),
+            0,
+        ),
+        (|builder| builder.bind("0.0.0.0").client_port(false), 0),
+    ];
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    for (number, (configure, want)) in cases.into_iter().enumerate() {
+        let log = Log::default();
+        let writer = log.clone();
+        let subscriber = tracing_subscriber::fmt().with_env_filter("quorate::auth=warn");
+        let _default =
+            tracing::subscriber::set_default(subscriber.with_writer(move || writer.clone()).finish());
+        let cluster = Cluster::start(1, |_, builder| {
+            configure(builder.own_threads(false).command(NOTHING, |_, ()| Ok(())))
+        })
+        .await;
+        // The warning's task shares this thread, and has been ready since before the call.
+        cluster
+            .at(0)
+            .handle()
+            .with_timeout(LONG)
+            .call(NOTHING, &())
+            .await
+            .unwrap();
+        let log = log.0.lock().unwrap();
+        assert_eq!(
+            log.matches("set operator_address").count(),
+            want,
+            "case {number}: {log}"
+        );
+    }
 }

@@ -6,6 +6,8 @@ use http::{Request, Uri};
 use prost::Message;
 use quorate_host::{CertificateName, Connection, ServedConnection};
 
+use crate::access::WorkersOnly;
+
 /// The extension of a request that a replica's own process has made. A client cannot add an extension.
 #[derive(Debug, Clone, Copy)]
 pub struct FromProgram;
@@ -21,6 +23,8 @@ struct Envelope {
     certificate_name: Option<String>,
     #[prost(bool, tag = "4")]
     is_from_program: bool,
+    #[prost(bool, tag = "5")]
+    is_workers_only: bool,
 }
 
 /// Returns `None` if the method's name is too long for a path.
@@ -28,6 +32,7 @@ pub(super) fn seal<B>(request: &mut Request<B>) -> Option<()> {
     let extensions = std::mem::take(request.extensions_mut());
     let envelope = Envelope {
         is_from_program: extensions.get::<FromProgram>().is_some(),
+        is_workers_only: extensions.get::<WorkersOnly>().is_some(),
         method: request.uri().path().to_owned(),
         address: (extensions.get().and_then(Connection::remote)).map(|address| address.to_string()),
         certificate_name: extensions.get().and_then(CertificateName::get).map(str::to_owned),
@@ -49,6 +54,9 @@ pub(super) fn open<B>(request: &mut Request<B>) -> Option<ServedConnection> {
     }
     if envelope.is_from_program {
         request.extensions_mut().insert(FromProgram);
+    }
+    if envelope.is_workers_only {
+        request.extensions_mut().insert(WorkersOnly);
     }
     let served = ServedConnection::new(envelope.address.and_then(|address| address.parse().ok()));
     // The end of a forwarded stream says nothing about the client.

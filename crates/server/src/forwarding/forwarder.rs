@@ -26,7 +26,7 @@ use crate::lifecycle::Lifecycle;
 use crate::limits::FORWARDED_CALLS_MAX;
 use crate::metrics::MeteredRoutes;
 
-const HEADER: &str = "quorate-forward";
+pub(crate) const HEADER: &str = "quorate-forward";
 /// How long a call without a timeout waits for a leader, and the longest wait of any call.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -12,4 +12,5 @@ mod receiver;
 
 pub use envelope::FromProgram;
 pub use forwarder::Forwarder;
+pub(crate) use forwarder::HEADER;
 pub(crate) use receiver::Receiver;

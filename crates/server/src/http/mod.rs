@@ -26,6 +26,7 @@ use quorate_types::format_error_chain;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::access;
 use crate::console::Console;
 use crate::environment::Environment;
 use crate::limits::{HTTP_CONNECTION_AGE_MAX, HTTP_HEADER_BYTES_MAX, HTTP_HEADER_TIMEOUT};
@@ -36,6 +37,8 @@ const JSON: &str = "application/json";
 
 pub(crate) struct Routers {
     pub(crate) client_port: Router,
+    /// Replaces `client_port` there, if operators have an address of their own.
+    pub(crate) workers_only: Router,
     pub(crate) http_port: Router,
 }
 
@@ -51,21 +54,25 @@ pub(crate) fn routers(
     environment: Arc<Environment>,
     console: Console,
 ) -> Routers {
-    let gateway = match environment.json_gateway {
-        true => gateway::router(routes.clone(), environment.etcd_message_bytes_max),
+    let gateway_to = |routes| match environment.json_gateway {
+        true => gateway::router(routes, environment.etcd_message_bytes_max),
         false => Router::new(),
     };
+    let gateway = gateway_to(routes.clone());
+    let denying_gateway = gateway_to(routes.failing_with(access::denial));
     let program_check = from_fn_with_state(Arc::clone(&environment), require_live_program);
-    let state = HandlerState {
+    let state = Arc::new(HandlerState {
         replica: replica.clone(),
         routes,
         environment,
-    };
+    });
     let shared_routes: Router = Router::new()
         .route("/version", get(version))
         .route("/health", get(health))
+        .with_state(Arc::clone(&state));
+    let metrics: Router = Router::new()
         .route("/metrics", get(metrics_page))
-        .with_state(Arc::new(state));
+        .with_state(state);
     let client_port: Router = Router::new()
         .route("/livez", get(probe).route_layer(program_check.clone()))
         .route("/livez/{check}", get(probe))
@@ -80,11 +87,13 @@ pub(crate) fn routers(
         .route("/readyz/{check}", get(probe))
         .route("/status.json", get(status_page))
         .with_state(replica);
-    let client_port = client_port.merge(shared_routes.clone()).merge(gateway);
+    let client_port = client_port.merge(shared_routes.clone()).fallback(client_port_404);
     Routers {
-        client_port: client_port.fallback(client_port_404),
+        client_port: client_port.clone().merge(metrics.clone()).merge(gateway),
+        workers_only: client_port.route("/metrics", get(denied)).merge(denying_gateway),
         http_port: http_port
             .merge(shared_routes)
+            .merge(metrics)
             .merge(console::router(console))
             .fallback(http_port_404),
     }
@@ -190,6 +199,10 @@ async fn status_page(State(replica): State<Replica>) -> Response {
         status_json::build(&replica.status(), &replica.readiness())
     );
     respond(StatusCode::OK, JSON, body)
+}
+
+async fn denied() -> Response {
+    respond(StatusCode::FORBIDDEN, TEXT, format!("{}\n", access::DENIAL))
 }
 
 async fn http_port_404() -> Response {

@@ -139,6 +139,15 @@ impl MeteredRoutes {
         }
     }
 
+    /// Routes that fail every call with this status, and count and log it like these.
+    pub(crate) fn failing_with(&self, status: fn() -> Status) -> Self {
+        let fail = move || std::future::ready(status().into_http::<axum::body::Body>());
+        Self {
+            routes: axum::Router::new().fallback(fail).into(),
+            ..self.clone()
+        }
+    }
+
     pub(crate) fn has_method(&self, path: &str) -> bool {
         self.methods.contains_key(path)
     }

@@ -285,7 +285,10 @@ impl Record for RequestRecord {
                     ..Work::default()
                 };
                 let head = &message[..message.len().min(HEAD_BYTES_MAX)];
-                let audited = self.log.settings.audits_writes.then_some(Kind::Write);
+                let audited = match code {
+                    Code::PermissionDenied => Some(Kind::Denial),
+                    _ => self.log.settings.audits_writes.then_some(Kind::Write),
+                };
                 for kind in [audited, self.slowness(work)].into_iter().flatten() {
                     self.write_line(kind, &state, || self.describe(head), work, code);
                 }
