@@ -55,6 +55,8 @@ type connection struct {
 	id uint64
 	// Whether the replica's release forwards calls.
 	forwards bool
+	// Whether this is the replica's address for operators.
+	isOperatorPort bool
 	// The connection that owns the ClientConn, if this one only shares it.
 	owner *connection
 	// Ends the reports without an effect on the connection, if nothing reads them.
@@ -167,5 +169,6 @@ func (c *connection) openWatch(ctx context.Context) (err error) {
 	headers, err := c.reports.Header()
 	c.id, _ = strconv.ParseUint(value(headers, "quorate-connection-id"), 10, 64)
 	c.forwards = value(headers, "quorate-forwards") != ""
+	c.isOperatorPort = value(headers, "quorate-operator-port") != ""
 	return err
 }

@@ -70,6 +70,8 @@ type topology struct {
 	// Whether any member has ever responded at an address of its own. If not, the client waits for that only once.
 	hadDirectPath atomic.Bool
 	firstLeaderAt time.Time
+	// The seeds are addresses for operators. The members' own addresses would deny this client's calls.
+	staysAtSeeds bool
 	// Signals a new connection to a replica.
 	connected chan struct{}
 }
@@ -201,6 +203,9 @@ func (t *topology) follow(leader *wire.LeaderHint) {
 			t.choosePath(leader)
 		}
 		t.leader = leader
+		if t.staysAtSeeds {
+			return
+		}
 		if r := t.add(leader.Address); !r.conn.isReporting() {
 			notify(r.redial)
 		}
@@ -300,11 +305,12 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 		t.hadDirectPath.Store(true)
 	}
 	t.cluster, r.conn, r.node, r.err = report.ClusterId, conn, report.NodeId, nil
+	t.staysAtSeeds = t.staysAtSeeds || conn.isOperatorPort
 	t.follow(report.Leader)
 	// A replica that lags may still list members that were removed.
 	current := compareLeaders(report.Leader, t.leader) == 0
 	wanted := slices.Clone(t.seeds)
-	if current || t.route == nil {
+	if (current || t.route == nil) && !t.staysAtSeeds {
 		for _, member := range report.Members {
 			t.add(member.ClientAddress)
 			wanted = append(wanted, member.ClientAddress)

@@ -38,6 +38,8 @@ class Connection:
     relayed: bool = False
     # Whether the replica's release forwards calls.
     forwards: bool = False
+    # Whether this is the replica's address for operators.
+    is_operator_port: bool = False
     # The channel belongs to another connection.
     shared: bool = False
     # The times of the last report, and of the last message of any call.
@@ -125,7 +127,10 @@ async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str]) -> C
         first_report = await _read_report(reports)
         headers = await reports.initial_metadata()
     connection_id = int(headers.get("quorate-connection-id") or 0)
-    return Connection(channel, reports, first_report, connection_id, forwards=bool(headers.get("quorate-forwards")))
+    forwards, is_operator_port = bool(headers.get("quorate-forwards")), bool(headers.get("quorate-operator-port"))
+    return Connection(
+        channel, reports, first_report, connection_id, forwards=forwards, is_operator_port=is_operator_port
+    )
 
 
 async def _read_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:

@@ -115,6 +115,8 @@ class Topology:
         self.changed = asyncio.Event()
         self.had_direct_path, self.first_leader_at = False, math.inf
         self._seeds, self._tls, self._options = seeds, tls, tuple(options)
+        # The seeds are addresses for operators. The members' own addresses would deny this client's calls.
+        self._stays_at_seeds = False
         self._replicas: dict[str, Replica] = {}
         self._cluster_id = b""
         self._leader = LeaderHint()
@@ -174,9 +176,10 @@ class Topology:
             if (leader.node_id, leader.address) != (self._leader.node_id, self._leader.address):
                 self._start_chooser(leader)
             self._leader = leader
-            replica = self._add(leader.address)
-            if replica.connection not in self.connections():
-                replica.redialer.hurry.set()
+            if not self._stays_at_seeds:
+                replica = self._add(leader.address)
+                if replica.connection not in self.connections():
+                    replica.redialer.hurry.set()
         self._reroute()
 
     def _reroute(self) -> None:
@@ -317,13 +320,14 @@ class Topology:
         members = [member.client_address for member in report.members]
         # Members that share an address advertise that of a load balancer.
         self.had_direct_path |= not connection.relayed and members.count(connection.address) == 1
+        self._stays_at_seeds |= connection.is_operator_port
         self.follow(report.leader)
         if is_new and not self.route and not self.had_direct_path:
             # The search for a path starts again, with this connection.
             self._set_route(None)
         # A replica that lags may still list members that were removed.
         current = rank(report.leader) == rank(self._leader)
-        if current or not self.route:
+        if (current or not self.route) and not self._stays_at_seeds:
             for address in members:
                 self._add(address)
         if current and report.node_id == self._leader.node_id:

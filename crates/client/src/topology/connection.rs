@@ -26,6 +26,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECTION_ID_HEADER: &str = "quorate-connection-id";
 /// The same for the replicas that forward.
 const FORWARDS_HEADER: &str = "quorate-forwards";
+/// The same for a replica's address for operators.
+const OPERATOR_PORT_HEADER: &str = "quorate-operator-port";
 /// Why a connection is left whose streams may continue.
 pub(super) const RETIRED: &str = "takes no new requests on its connection";
 
@@ -105,6 +107,9 @@ impl Connection {
                 .map_err(|_| format!("no response within {CONNECT_TIMEOUT:?}"))?
                 .map_err(|status| read_error.explain(describe_status(&status)))?;
             topology.on_headers(&headers);
+            if headers.contains_key(OPERATOR_PORT_HEADER) {
+                topology.on_operator_port();
+            }
             let first_report = ReplicaReport::from_proto(first_report.ok_or("closed the topology stream")?);
             let id_at_replica = headers.get(CONNECTION_ID_HEADER);
             Ok(Self {

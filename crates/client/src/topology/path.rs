@@ -147,7 +147,7 @@ impl<'a> PathChooser<'a> {
                 if !is_urgent {
                     return search.run(history).await;
                 }
-                if self.first_search_at > search.began {
+                if self.first_search_at > search.began && !self.topology.stays_at_seeds() {
                     sleep_until(self.first_search_at).await;
                 }
                 search.run_without_direct_path().await

@@ -243,6 +243,14 @@ impl Topology {
         }
     }
 
+    pub(super) fn on_operator_port(&self) {
+        self.change(|state| state.tracker.stay_at_seeds());
+    }
+
+    pub(super) fn stays_at_seeds(&self) -> bool {
+        self.lock().tracker.stays_at_seeds()
+    }
+
     pub(super) fn on_trial_report(&self, report: &ReplicaReport) {
         self.change(|state| state.tracker.on_trial_report(report));
     }

@@ -28,6 +28,7 @@ pub(super) struct LeaderTracker {
     leader_version: u64,
     urgent_redials: u64,
     had_direct_path: bool,
+    stays_at_seeds: bool,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +53,7 @@ impl LeaderTracker {
             leader_version: 0,
             urgent_redials: 0,
             had_direct_path: false,
+            stays_at_seeds: false,
         }
     }
 
@@ -97,6 +99,15 @@ impl LeaderTracker {
     /// Whether any member has ever responded at an address of its own.
     pub(super) fn had_direct_path(&self) -> bool {
         self.had_direct_path
+    }
+
+    /// For seeds that are addresses for operators. The members' own addresses would deny this client's calls.
+    pub(super) fn stay_at_seeds(&mut self) {
+        self.stays_at_seeds = true;
+    }
+
+    pub(super) fn stays_at_seeds(&self) -> bool {
+        self.stays_at_seeds
     }
 
     pub(super) fn is_seed(&self, address: &str) -> bool {
@@ -183,6 +194,9 @@ impl LeaderTracker {
     }
 
     pub(super) fn addresses_to_dial(&self) -> BTreeSet<String> {
+        if self.stays_at_seeds {
+            return self.seeds.clone();
+        }
         let mut addresses: BTreeSet<String> = self
             .members
             .iter()
