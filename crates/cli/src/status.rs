@@ -57,10 +57,17 @@ async fn collect_statuses(
     let status_client = client.with_deadline(deadline.min(STATUS_TIMEOUT));
     let requests = client.members().into_iter().map(|member| async {
         let answer = status_client.cluster().status(NodeId(member.node_id)).await;
-        let answer = answer.map_err(|error| member_error(&member, &error));
-        MemberStatus { member, answer }
+        (member, answer)
     });
-    let mut replicas = join_all(requests).await;
+    let mut replicas = Vec::new();
+    for (member, answer) in join_all(requests).await {
+        let answer = match answer {
+            // The replica is up, and the seed is the workers' port.
+            Err(denied @ Error::Denied { .. }) => return Err(denied.into()),
+            answer => answer.map_err(|error| member_error(&member, &error)),
+        };
+        replicas.push(MemberStatus { member, answer });
+    }
     if replicas.is_empty() {
         return Err(Failure::Unavailable(
             "a replica responded, but it has not joined a cluster yet; start the other replicas in its \

@@ -66,6 +66,10 @@ impl From<Error> for Failure {
                     "{message}{cause}; check that --seeds lists Quorate replicas of this version"
                 ))
             }
+            // The client port of a replica with that setting denies every user.
+            Error::Denied { .. } if message.contains("operator_address") => {
+                Self::Failed(format!("{message} in --seeds or QUORATE_SEEDS"))
+            }
             Error::Denied { .. } => Self::Failed(format!("{message}; check --user or QUORATE_USER")),
             _ => Self::Failed(message),
         }

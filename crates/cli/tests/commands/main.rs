@@ -17,6 +17,7 @@ mod leader;
 mod listing;
 mod load;
 mod mock_worker;
+mod operators;
 mod pool;
 mod role;
 #[cfg(target_os = "linux")]
