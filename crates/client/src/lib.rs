@@ -1,12 +1,17 @@
-//! The Rust client for Quorate's native API (`quorate.v1`): pools of work, routes to their workers, elected roles,
-//! and the catalog of a vector database.
+//! Quorate is a coordinator with replicated metadata, whose workers are redirected to the leader. This crate is the
+//! Rust client for those workers, and for any other caller. The crate `quorate` builds the coordinator itself.
 //!
-//! - Given one reachable address, the [`Client`] discovers the cluster and follows leader changes.
+//! - Given one reachable address, the [`Client`] discovers the cluster, and follows redirects to each new leader.
 //! - It retries transient errors until the call's deadline.
 //! - Each write is applied at most once, however often it is retried. If the outcome of a write is unknown,
 //!   [`Error::Unavailable`] reports that.
-//! - A [`Session`] survives leader changes.
-//! - A [`Watch`] delivers every change once and in order.
+//! - A worker keeps its work when the leader changes.
+//!
+//! # Call your coordinator
+//!
+//! Give [`Client::leader_channel`] to the client that tonic has generated for your service, such as
+//! `CounterClient::new(client.leader_channel().with_request_ids())`. Its calls then go to whichever replica leads.
+//! With [request ids](LeaderChannel::with_request_ids), it also resends a call that a failover has interrupted.
 //!
 //! # Pools and routes
 //!
@@ -40,9 +45,12 @@
 //! }
 //! ```
 //!
-//! # Roles
+//! # Further uses
+//!
+//! ## Roles
 //!
 //! [`Roles`] elects one holder among the candidates for a name, for a service that must be active on one host only.
+//! `quorate run` uses it to replace keepalived.
 //!
 //! ```no_run
 //! # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -66,11 +74,16 @@
 //! # }
 //! ```
 //!
-//! # Other calls
+//! ## A vector database
 //!
-//! [`Client::leader_channel`] carries calls to your own gRPC service on the leader. [`Root`], [`Data`], [`Query`] and
-//! [`Indexes`] are the services of a vector database. Their requests and responses are the `quorate.v1` messages,
-//! re-exported as [`v1`], and the client fills in the request ids. It caches no reads, except in [`Routes`] and the [`Catalog`].
+//! [`Root`], [`Data`], [`Query`] and [`Indexes`] are the services of a vector database. Their requests and responses
+//! are the `quorate.v1` messages, re-exported as [`v1`], and the client fills in the request ids. A [`Session`]
+//! survives leader changes, and a [`Watch`] delivers every change once and in order. The client caches no reads,
+//! except in [`Routes`] and the [`Catalog`].
+//!
+//! ## etcd's API, and simulations
+//!
+//! For keys, leases and locks, use any etcd client with the same addresses.
 //!
 //! The client uses tokio's clock, a [`quorate_host::Network`] and [`quorate_host::entropy`], so the same code
 //! runs in the deterministic simulation.

@@ -16,6 +16,7 @@ impl crate::Coordinator {
 }
 
 /// The former name of [`current_thread_catches_panics`](crate::current_thread_catches_panics).
+#[doc(hidden)]
 #[deprecated(since = "0.3.0", note = "use `current_thread_catches_panics`")]
 pub fn catches_panics() -> bool {
     crate::current_thread_catches_panics()

@@ -104,7 +104,7 @@ impl LeaderGuard {
         self.term.0
     }
 
-    /// Returns the store, for reads and watches. Its [`KeyStore::txn`] is not bound to this term.
+    /// Returns the store, for reads and watches. Write with [`Self::transact`].
     #[must_use]
     pub fn store(&self) -> &KeyStore {
         &self.context.store
@@ -112,6 +112,7 @@ impl LeaderGuard {
 
     /// Commits a transaction in this term or not at all, so no later leader is surprised by it. Returns the
     /// store's revision. After a success or a conflict, it waits until the views are current.
+    #[doc(hidden)]
     pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
         let frees_space = !txn.has_put();
         if !frees_space {

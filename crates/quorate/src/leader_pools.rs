@@ -13,6 +13,7 @@ use crate::store::error::StoreError;
 impl LeaderGuard {
     /// Creates or changes an item of a pool, as `quorate_client::Pool::put` does, but only in this term. The same
     /// content changes nothing, so every new leader may put its items again.
+    #[doc(hidden)]
     pub async fn put_item(
         &self,
         pool: &str,
@@ -34,6 +35,7 @@ impl LeaderGuard {
     }
 
     /// Deletes an item of a pool, if it exists, and only in this term.
+    #[doc(hidden)]
     pub async fn delete_item(&self, pool: &str, key: &str) -> Result<(), StoreError> {
         let change = PoolChange::Delete(key.to_owned());
         self.change_pool(change.in_pool(pool).into(), true).await

@@ -55,6 +55,7 @@ impl LeaderGuard {
     }
 
     /// Like [`Self::transact`], for a closure with an error type of its own.
+    #[doc(hidden)]
     pub async fn try_transact<T: Send, E: From<StoreError> + Send>(
         &self,
         body: impl FnMut(&mut Transaction<'_>) -> Result<T, E> + Send,

@@ -1,18 +1,65 @@
-//! Runs a Quorate replica inside your own process: the server behind `quorate serve`, as a library.
+//! Quorate is a coordinator with replicated metadata, whose workers are redirected to the leader. This crate runs its
+//! replicas inside your own program, and the crate `quorate-client` connects your workers to them.
 //!
-//! A replica serves the etcd API and Quorate's own gRPC API. A program builds its own coordinator on it with:
+//! Three or five replicas keep your tables in memory, and only the leader runs your gRPC handlers. When it crashes,
+//! another replica takes over in milliseconds, because it has no lease to wait for and nothing to reload.
 //!
-//! - [`Table`] and [`KeyStore`], for its replicated metadata, and [`View`], for what it derives from that;
-//! - [`Builder::leader_task`] and [`Builder::leader_service`], for code that runs on the leader only;
-//! - [`Call::transact`] and [`LeaderGuard::transact`], with which that code reads and writes;
-//! - [`Command`] and [`Handle`], with which any replica runs a transaction, for example from an HTTP handler;
-//! - [`Program`], for the flags, log and signals of `quorate serve`;
-//! - [`TestCoordinator`] and [`LocalCluster`], for its tests.
+//! # A table and a handler
 //!
-//! # Tables and commands
+//! ```no_run
+//! use quorate::{Call, Table};
+//! use tonic::{Request, Response, Status};
 //!
-//! A table holds rows of one serde type. A command is a transaction on tables that any replica can call. The leader
-//! runs it, and it takes effect at most once, also across a failover. This command never sells a seat twice:
+//! // tonic generates these two from your proto file.
+//! #[derive(prost::Message)]
+//! struct Name {
+//!     #[prost(string)]
+//!     name: String,
+//! }
+//! #[derive(prost::Message)]
+//! struct Count {
+//!     #[prost(uint64)]
+//!     count: u64,
+//! }
+//!
+//! const COUNTS: Table<u64> = Table::new("counts");
+//!
+//! // A method of your service. The transaction is serializable, so it needs no lock.
+//! async fn add(request: Request<Name>) -> Result<Response<Count>, Status> {
+//!     let name = &request.get_ref().name;
+//!     let call = Call::of(&request)?;
+//!     call.transact(|tx| {
+//!         let count = tx.get(COUNTS, name)?.unwrap_or(0) + 1;
+//!         tx.put(COUNTS, name, &count);
+//!         Ok(Count { count })
+//!     })
+//!     .await
+//! }
+//! ```
+//!
+//! Add the service with [`Builder::leader_service`], and run it with [`Program::main`]. Followers redirect its calls,
+//! and a client follows them with [`quorate_client::Client::leader_channel`]. The repository's README has this example
+//! as a whole program, and `docs/build/tutorial.md` adds workers to one like it.
+//!
+//! | To | Use |
+//! |---|---|
+//! | Keep metadata | [`Table`], written in [`Call::transact`], and read on any replica through [`KeyStore`] |
+//! | Give work to workers | [`Transaction::put_item`] |
+//! | Derive queues and indexes | [`View`] |
+//! | Run a background task on the leader | [`Builder::leader_task`] and [`LeaderGuard::transact`] |
+//! | Get the flags, log and signals of `quorate serve` | [`Program`] |
+//! | Test your coordinator | [`TestCoordinator`] and [`LocalCluster`] |
+//!
+//! # Further uses
+//!
+//! Every replica also serves the etcd API, the catalog of a vector database, and the elections with which
+//! `quorate run` replaces keepalived. These need no code of yours; see `docs/choosing.md`.
+//!
+//! ## Commands, for an HTTP service
+//!
+//! If your clients cannot follow redirects, use a [`Command`]: a transaction that any replica can call through its
+//! [`Handle`]. The leader runs it, and it takes effect at most once, also across a failover. This one never sells a
+//! seat twice:
 //!
 //! ```no_run
 //! use quorate::{Builder, Command, CommandError, Table, Transaction};
@@ -53,7 +100,7 @@
 //! # }
 //! ```
 //!
-//! # Start a replica
+//! ## Start a replica yourself
 //!
 //! Without [`Program`], start a replica from a file as above, with [`ServeArgs::builder`], or as below. Your program
 //! then handles signals and the `tracing` subscriber, and exits after [`Coordinator::fault`]. Several coordinators can
@@ -141,6 +188,7 @@ pub use store::read_tables::ReadTables;
 pub use store::snapshot::Snapshot;
 pub use store::table::{Row, Table};
 pub use store::transaction::Transaction;
+#[doc(hidden)]
 pub use store::txn::Txn;
 pub use store::view::{View, ViewWatch};
 pub use store::watch::{RowChange, TableWatch};
@@ -155,7 +203,8 @@ pub mod unstable {
     pub use crate::testing::pipes::PipeNetwork;
 }
 
-/// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
+/// Inspects backup files and restores new clusters from them.
+#[doc(hidden)]
 pub mod backup {
     pub use crate::restore::restore;
     pub use quorate_machine::Counts;
@@ -165,30 +214,36 @@ pub mod backup {
 
 /// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of
 /// one. Also turns copies of a cluster's data directories into a separate cluster.
+#[doc(hidden)]
 pub mod recovery {
     pub use quorate_replica::{ForkError, Forked, RecoverError, Recovered, Recovery};
     pub use quorate_store::{Identity, LogState, SalvageReport};
 }
 
+// What the guides, the examples and the documented methods need from other crates.
 pub use quorate_client::v1::{PoolItem, PoolPolicy};
-pub use quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX};
-pub use quorate_etcd::{ETCD_RELEASE, EtcdVersion, LeasePolicy, LeasePolicyError};
-pub use quorate_host::{Clock, Network, SystemClock, Tcp};
-pub use quorate_machine::ResourceChange;
+pub use quorate_etcd::{EtcdVersion, LeasePolicy};
 pub use quorate_replica::{
-    AutoCompaction, ChangeReason, ConfigError, Fault, Leader, LeaderChange, Leadership, MemberChange,
-    MemberConfig, MemberError, Profile, Readiness, Relocation, Replica, Role, SnapshotEvery, Status,
-    Unavailable, UnknownProfile,
+    AutoCompaction, Fault, Leader, Leadership, MemberConfig, Profile, Readiness, SnapshotEvery,
 };
+pub use quorate_tls::{CertificateRules, ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles};
+pub use quorate_types::{MemberName, NameError, NodeId, Term, Timestamp, format_error_chain};
+
+// A program does not need these, but they were released, so they stay stable. tests/api also compares hidden items.
 #[doc(hidden)]
-pub use quorate_server::cluster_status;
-pub use quorate_store::{
-    MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, current_thread_catches_panics,
-};
-pub use quorate_tls::{
-    CertificateRules, ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles, TlsError,
-};
-pub use quorate_types::{
-    AddressError, ClusterId, Index, LogTime, Member, MemberName, NameError, NodeId, Position, Revision, Term,
-    Timestamp, format_error_chain,
+pub use {
+    quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX},
+    quorate_etcd::{ETCD_RELEASE, LeasePolicyError},
+    quorate_host::{Clock, Network, SystemClock, Tcp},
+    quorate_machine::ResourceChange,
+    quorate_replica::{
+        ChangeReason, ConfigError, LeaderChange, MemberChange, MemberError, Relocation, Replica, Role,
+        Status, Unavailable, UnknownProfile,
+    },
+    quorate_server::cluster_status,
+    quorate_store::{
+        MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, current_thread_catches_panics,
+    },
+    quorate_tls::TlsError,
+    quorate_types::{AddressError, ClusterId, Index, LogTime, Member, Position, Revision},
 };

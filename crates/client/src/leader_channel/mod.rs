@@ -58,7 +58,7 @@ impl LeaderChannel {
     /// Gives each call a request id, and also resends calls that may have reached the handler. Such a call has
     /// a timeout of at most a minute.
     ///
-    /// A handler that writes with `quorate::Call::commit` takes effect once. Any other handler may run twice.
+    /// A handler that writes with `quorate::Call::transact` takes effect once. Any other handler may run twice.
     #[must_use]
     pub fn with_request_ids(mut self) -> Self {
         self.free_slots.get_or_insert_default();

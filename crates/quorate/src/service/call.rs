@@ -83,6 +83,7 @@ impl Call {
     /// If the call has a request id, the same transaction stores the response. A resent call then gets it from
     /// any later leader, and the handler does not run again. A call commits once; after
     /// [`StoreError::Conflict`] it may try again.
+    #[doc(hidden)]
     pub async fn commit<M: Message>(&self, txn: Txn, response: M) -> Result<Response<M>, StoreError> {
         self.commit_encoded(txn, response.encode_to_vec()).await?;
         Ok(Response::new(response))

@@ -16,7 +16,7 @@ use crate::queue::turns::NoTurn;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// A condition of the transaction does not hold. [`Txn::name_conflicts`](crate::Txn::name_conflicts) tells which.
+    /// Other writers kept changing what a closure read, or a condition of a `Txn` does not hold.
     #[error("a row has changed since it was read, or exists although it must be absent")]
     Conflict,
     /// A row exists that must be absent.

@@ -20,7 +20,7 @@ use crate::health::state::Health;
 /// How long a read or a write waits for a leader and for its result.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reads and writes tables from any replica, in process. Cheap to clone.
+/// Reads and watches tables from any replica, in process. Cheap to clone.
 ///
 /// A call waits up to ten seconds, for example during an election. It needs no login.
 #[derive(Clone)]
@@ -60,6 +60,7 @@ impl KeyStore {
     ///
     /// Even through a leader's guard, it can commit after that leader's term; the log warns of the first such write.
     /// For a decision that only the leader may make, use [`LeaderGuard::transact`](crate::LeaderGuard::transact).
+    #[doc(hidden)]
     pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
         if txn.has_put() {
             self.check_quota(&txn)?;
