@@ -35,6 +35,9 @@ fn main() -> Result {
                 for block in rust {
                     modules += &write_snippet(&out, name, block)?;
                 }
+                if name == "README.md" {
+                    write_proto(&out.join("counter.proto"), &blocks)?;
+                }
             }
         }
     }
@@ -104,6 +107,12 @@ fn write_tutorial(directory: &Path, blocks: &[Block]) -> Result {
         }
     }
     compile_proto(&directory.join("ticker.proto"))
+}
+
+fn write_proto(file: &Path, blocks: &[Block]) -> Result {
+    let block = blocks.iter().find(|block| block.language == "proto");
+    fs::write(file, &block.ok_or("the README has no proto block")?.code)?;
+    compile_proto(file)
 }
 
 /// Returns the declaration of the snippet's module. Its file has the line numbers of the page.
