@@ -1,8 +1,10 @@
 """Runs the commands in the `sh` blocks of the README and of pages that continue it, in order, in a temporary directory.
 
-Each must exit with 0. If a `text` block directly follows the `sh` block, the commands must print its lines. Four kinds need more:
+Each must exit with 0. If a `text` block directly follows the `sh` block, the commands must print its lines. These need more:
 
 - Cargo is not run. The build of `cargo dev` is replaced by a link to the given binary, and the gate runs the tests.
+- Helm is not run; `tests/full kubernetes` installs the chart.
+- The benchmark runs only one round.
 - `export` changes the environment of the commands after it.
 - A command that ends with `&` is a server, which must exit with 0 on SIGTERM at the end. The next command starts at
   once, as it does when a reader pastes the block.
@@ -28,6 +30,7 @@ from launcher import wait_for
 
 DEV = "cargo dev"
 TEST = "cargo test --workspace"
+BENCHMARK = "quorate bench failover"
 CLIENT_PORT = 2379
 TIMEOUT_S = 60
 OUTPUT_BLOCK = re.compile(r"\s*```text\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -129,8 +132,10 @@ class Shell:
             dev = Process("target/debug/quorate dev", self)
             dev.wait_until(lambda: self.cluster_responds(dev.output()), "start a cluster")
             dev.finish("quit\n")
-        elif command == TEST:
+        elif command == TEST or command.startswith("helm install "):
             pass
+        elif command == BENCHMARK:
+            Process(f"target/debug/{BENCHMARK} --rounds 1", self).finish()
         elif command.startswith("export "):
             process = Process(f"{command}; env -0", self)
             process.finish()
