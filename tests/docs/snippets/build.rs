@@ -43,10 +43,8 @@ fn main() -> Result {
     }
     assert!(!modules.is_empty(), "no page has a Rust snippet");
     fs::write(out.join("pages.rs"), modules)?;
-    compile_proto(&watched("examples/scheduler/scheduler.proto"))?;
 
-    // Snippets name these two at compile time.
-    fs::write(out.join("descriptors.bin"), "")?;
+    // Snippets name this at compile time.
     println!("cargo::rustc-env=CARGO_BIN_EXE_scheduler=scheduler");
     Ok(())
 }
@@ -132,13 +130,8 @@ fn as_items(block: &Block) -> String {
     }
     let declarations = include_str!("variables.txt").lines();
     let variables = String::from_iter(declarations.flat_map(|line| ["let ", line, " = any(); "]));
-    let items = if first_line.contains("(&self") {
-        let method = code.replacen('{', &format!("{{ {variables}"), 1);
-        format!("struct Handlers; impl Handlers {{ {method} }}")
-    } else {
-        format!("async fn snippet() -> Result<(), TaskError> {{ {variables} let _ = {{ {code} }}; Ok(()) }}")
-    };
-    format!("use crate::context::*; {items}")
+    let body = format!("{variables} let _ = {{ {code} }}; Ok(())");
+    format!("use crate::context::*; async fn snippet() -> Result<(), TaskError> {{ {body} }}")
 }
 
 fn compile_proto(file: &Path) -> Result {

@@ -2,15 +2,12 @@
 
 #![allow(unused)]
 
-#[path = "../../../examples/scheduler/src/proto.rs"]
-mod proto;
 #[path = "../../../examples/tickets/src/sales.rs"]
 mod sales;
 #[path = "../../../examples/scheduler/src/state.rs"]
 mod state;
 
 pub use std::collections::BTreeSet;
-pub use std::future::Pending;
 pub use std::sync::Arc;
 pub use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub use std::time::Duration;
@@ -21,9 +18,6 @@ pub use serde::{Deserialize, Serialize};
 pub use tokio::time::sleep;
 pub use tonic::{Request, Response, Status};
 
-pub use proto::scheduler_client::SchedulerClient;
-pub use proto::scheduler_server::{Scheduler, SchedulerServer};
-pub use proto::*;
 pub use sales::*;
 pub use state::*;
 
@@ -33,32 +27,7 @@ pub fn any<T>() -> T {
 
 // The scheduler.
 
-pub struct Service;
-
-#[tonic::async_trait]
-impl Scheduler for Service {
-    async fn submit(&self, _: Request<SubmitRequest>) -> Result<Response<SubmitResponse>, Status> {
-        any()
-    }
-
-    async fn claim(&self, _: Request<ClaimRequest>) -> Result<Response<ClaimResponse>, Status> {
-        any()
-    }
-
-    async fn finish(&self, _: Request<FinishRequest>) -> Result<Response<FinishResponse>, Status> {
-        any()
-    }
-}
-
 pub const QUEUE: Table<Job> = Table::new("queue");
-
-pub fn configure(_: Builder) -> Builder {
-    any()
-}
-
-pub async fn lead(_: LeaderGuard) -> Result<(), TaskError> {
-    any()
-}
 
 // The partition controller.
 
