@@ -36,11 +36,11 @@ COLOURS = """
 .leader { fill: #0969da }
 .follower { fill: #6e7781 }
 .served { fill: #1a7f37 }
+.waiting { fill: #9a6700 }
 .inside { fill: #ffffff }
 .step { stroke: #8c959f; stroke-dasharray: 3 3 }
 .note { font-size: 12px; opacity: 0.75 }
 """
-
 
 @dataclass(frozen=True)
 class Failover:
@@ -57,7 +57,6 @@ class Failover:
     def outage(self) -> float:
         return self.next_write - self.last_write
 
-
 def parse(report: str) -> Failover:
     """Reads the line with which `quorate dev` reports a failover."""
     match = re.search(r"failover (\w+) -> (\w+), term \d+, crash: clients waited ([\d.]+) ms .*; kill -> (.*) ms", report)
@@ -66,7 +65,6 @@ def parse(report: str) -> Failover:
     steps = {name: float(ms) for name, ms in re.findall(r"(\w+) ([\d.]+)", match[4])}
     acknowledged = steps["acknowledged"]
     return Failover(match[1], match[2], steps["detected"], steps["elected"], acknowledged - float(match[3]), acknowledged)
-
 
 async def measure(binary: Path) -> list[Failover]:
     pipe = asyncio.subprocess.PIPE
@@ -97,10 +95,8 @@ async def measure(binary: Path) -> list[Failover]:
         await dev.communicate()
     return failovers
 
-
 def text(x: float, y: float, content: str, style: str = "", anchor: str = "start") -> str:
     return f'<text x="{x:.1f}" y="{y:.1f}" class="{style}" text-anchor="{anchor}">{escape(content)}</text>'
-
 
 def draw(failover: Failover, note: str) -> str:
     start, end = min(failover.last_write, 0) - failover.outage / 3, failover.next_write + failover.outage / 3
@@ -110,7 +106,11 @@ def draw(failover: Failover, note: str) -> str:
         f"Replica {failover.old}": [(start, 0, "leader", "leader")],
         f"Replica {failover.new}": [(start, failover.elected, "follower", "follower"), (failover.elected, end, "leader", "leader")],
         f"Replica {other}": [(start, end, "follower", "follower")],
-        "A client": [(start, failover.last_write, "served", "writes"), (failover.next_write, end, "served", "writes")],
+        "A client": [
+            (start, failover.last_write, "served", "writes"),
+            (failover.last_write, failover.next_write, "waiting", "waits, and finds the new leader"),
+            (failover.next_write, end, "served", "writes"),
+        ],
     }
     bottom = LANES_TOP + len(lanes) * LANE_STEP
 
@@ -135,8 +135,6 @@ def draw(failover: Failover, note: str) -> str:
             width = x(right) - x(left)
             parts.append(f'<rect class="{style}" x="{x(left):.1f}" y="{top}" width="{width:.1f}" height="{LANE_HEIGHT}"/>')
             parts.append(text(x(left) + 8, top + 16, label, "inside"))
-    middle = x((failover.last_write + failover.next_write) / 2)
-    parts.append(text(middle, bottom - LANE_STEP + 16, "waits, and finds the new leader", anchor="middle"))
     parts.append(text(MARGIN, bottom + 44, note, "note"))
 
     height = bottom + 60
@@ -148,7 +146,6 @@ def draw(failover: Failover, note: str) -> str:
     ]
     return "\n".join([*head, *parts, "</svg>\n"])
 
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="the quorate binary")
@@ -157,7 +154,6 @@ def main() -> None:
     spread = f"{failovers[0].outage:.1f} to {failovers[-1].outage:.1f} ms"
     note = f"The median of {KILLS} real failovers ({spread}), in quorate dev on one host with {os.cpu_count()} cores"
     PICTURE.write_text(draw(failovers[KILLS // 2], note))
-
 
 if __name__ == "__main__":
     main()
