@@ -5,10 +5,15 @@ use quorate_replica::Unavailable;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
+use crate::permission::Permission;
+
 /// Checks the token in a request's metadata. Everything is permitted while authentication is off.
 pub trait Authorizer: Send + Sync + 'static {
     /// Whether the catalog, the workers and the rest of `quorate.v1` need a login. Read once, at startup.
     fn is_login_required(&self) -> bool;
+
+    /// Whether they also need permissions. If so, they need a login too. Read once, at startup.
+    fn are_permissions_required(&self) -> bool;
 
     /// Checks that the caller is logged in as any user.
     fn require_login<'a>(
@@ -16,6 +21,17 @@ pub trait Authorizer: Send + Sync + 'static {
         metadata: &'a MetadataMap,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), AuthError>>;
+
+    /// Checks that the caller has `permission` in a recent state.
+    fn require_permission<'a>(
+        &'a self,
+        metadata: &'a MetadataMap,
+        permission: &'a Permission,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AuthError>>;
+
+    /// Whether the caller has `permission` in the local state, however old that is.
+    fn has_permission(&self, metadata: &MetadataMap, permission: &Permission) -> Result<bool, AuthError>;
 
     /// Checks that the caller has the root role in the current state.
     fn require_root<'a>(
@@ -28,12 +44,12 @@ pub trait Authorizer: Send + Sync + 'static {
 /// Why a request is not authorized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthError {
-    /// The request has no token.
+    /// The request has no token. If it has a client certificate, that user is not permitted.
     NoToken,
     /// The token is invalid or has expired.
     InvalidToken,
-    /// The user lacks the root role.
-    NotRoot,
+    /// The user lacks the role or the permission that was checked.
+    NotPermitted,
     /// The replica has no current state to check the token against.
     Unavailable(Unavailable),
 }

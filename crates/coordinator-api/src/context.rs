@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status};
 use crate::auth::Authorizer;
 use crate::convert::read::Read;
 use crate::convert::write::{Proposal, Write};
+use crate::permission_check::PermissionCheck;
 use crate::{deadline, status};
 
 /// The response header with the milliseconds since the replica last heard from the leader; 0 on the leader.
@@ -75,6 +76,16 @@ impl ServiceContext {
             .authorizer
             .require_login(metadata, deadline::for_call(metadata));
         checked.await.map_err(status::unauthorized)
+    }
+
+    /// Fails unless the caller is logged in, and has the permission that the method's rule requires for `pool`.
+    pub(crate) async fn require_pool_user<T: Sync>(
+        &self,
+        request: &Request<T>,
+        pool: &str,
+    ) -> Result<(), Status> {
+        self.require_user(request.metadata()).await?;
+        PermissionCheck::of(request).require(pool).await
     }
 
     /// Fails unless authentication is off or the caller has the root role.
@@ -163,6 +174,18 @@ impl ServiceContext {
             let image = self.replica.read(deadline).await;
             image.map_err(status::unavailable)
         })
+    }
+
+    /// Looks in the local state. Only a miss needs a read barrier, because a new leader may lack a recent write.
+    pub(crate) async fn find<T>(
+        &self,
+        lookup: impl Fn(&StateImage) -> Option<T>,
+        deadline: Instant,
+    ) -> Result<Option<T>, Status> {
+        if let Some(found) = self.replica.stale_image().ok().and_then(|image| lookup(&image)) {
+            return Ok(Some(found));
+        }
+        Ok(lookup(&self.image(deadline).await?))
     }
 
     /// Serves a linearizable read on the leader.

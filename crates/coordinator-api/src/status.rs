@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use crate::auth::AuthError;
 use crate::convert::{Malformed, WorkerLookupError};
+use crate::permission::Permission;
 
 pub(crate) fn malformed(malformed: Malformed) -> Status {
     invalid_argument(malformed.to_string(), &malformed.field)
@@ -47,9 +48,23 @@ pub fn unauthorized(error: AuthError) -> Status {
             "authentication is enabled, and this request needs a login",
         ),
         AuthError::InvalidToken => (Code::Unauthenticated, "the token is invalid or has expired"),
-        AuthError::NotRoot => (Code::PermissionDenied, "this request needs the root role"),
+        AuthError::NotPermitted => (Code::PermissionDenied, "this request needs the root role"),
         AuthError::Unavailable(why) => return unavailable(why),
     };
+    status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
+}
+
+/// Like [`unauthorized`], after a check of `permission`.
+pub(crate) fn permission_denied(error: AuthError, permission: &Permission) -> Status {
+    let code = match error {
+        AuthError::NotPermitted => Code::PermissionDenied,
+        // The user of a client certificate. A client that also has a password logs in only after this code.
+        AuthError::NoToken => Code::Unauthenticated,
+        AuthError::InvalidToken | AuthError::Unavailable(_) => return unauthorized(error),
+    };
+    let message = format!(
+        "the user lacks a permission; to grant it, run: etcdctl role grant-permission ROLE {permission}"
+    );
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 

@@ -13,6 +13,8 @@ use tonic::Code;
 pub enum Fact<'a> {
     /// The verified user.
     User(&'a str),
+    /// The request is denied for lack of this permission.
+    MissingPermission(&'a str),
     /// The request kept a thread busy for this long.
     Ran(Duration),
     /// The request has proposed a write.

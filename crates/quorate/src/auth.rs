@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
-use quorate_coordinator_api::{AuthError, Authorizer};
+use quorate_coordinator_api::{AuthError, Authorizer, Permission};
 use quorate_etcd::{Denied, TokenChecker};
 use quorate_host::BoxFuture;
 use quorate_kv::KvAuthError;
@@ -17,11 +17,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct EtcdAuthorizer {
     pub(crate) tokens: TokenChecker,
     pub(crate) is_login_required: bool,
+    pub(crate) are_permissions_required: bool,
 }
 
 impl Authorizer for EtcdAuthorizer {
     fn is_login_required(&self) -> bool {
         self.is_login_required
+    }
+
+    fn are_permissions_required(&self) -> bool {
+        self.are_permissions_required
     }
 
     fn require_login<'a>(
@@ -30,6 +35,27 @@ impl Authorizer for EtcdAuthorizer {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), AuthError>> {
         Box::pin(self.tokens.require_login(metadata, deadline).map_err(auth_error))
+    }
+
+    fn require_permission<'a>(
+        &'a self,
+        metadata: &'a MetadataMap,
+        permission: &'a Permission,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AuthError>> {
+        let (key, is_write) = (permission.key(), permission.is_write());
+        Box::pin(
+            self.tokens
+                .require_key(metadata, key, is_write, deadline)
+                .map_err(auth_error),
+        )
+    }
+
+    fn has_permission(&self, metadata: &MetadataMap, permission: &Permission) -> Result<bool, AuthError> {
+        let (key, is_write) = (permission.key(), permission.is_write());
+        self.tokens
+            .permits_key(metadata, key, is_write)
+            .map_err(auth_error)
     }
 
     fn require_root<'a>(
@@ -45,7 +71,7 @@ pub(crate) fn auth_error(denied: Denied) -> AuthError {
     match denied {
         Denied::NotPermitted(KvAuthError::UserEmpty) => AuthError::NoToken,
         Denied::InvalidToken | Denied::NotPermitted(KvAuthError::OldRevision) => AuthError::InvalidToken,
-        Denied::NotPermitted(_) => AuthError::NotRoot,
+        Denied::NotPermitted(_) => AuthError::NotPermitted,
         Denied::Unavailable(why) => AuthError::Unavailable(why),
     }
 }

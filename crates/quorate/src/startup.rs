@@ -228,6 +228,7 @@ impl StartOptions {
         let authorizer = Arc::new(EtcdAuthorizer {
             tokens: tokens.clone(),
             is_login_required: self.is_login_required,
+            are_permissions_required: self.are_permissions_required,
         });
         tls.report_expiries(&replica);
         replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.authenticates_peers()));

@@ -1,13 +1,13 @@
 //! The gRPC services, one per file, except those in [`unary`]. A handler validates the request, calls the
 //! replica and converts the result; anything more complex has its own module.
 
+mod access;
 mod activity;
 mod cluster;
 mod fenced_programs;
 mod handler;
 mod ids;
 mod leader_priorities;
-mod login;
 mod members;
 mod paths;
 mod policies;
@@ -16,6 +16,7 @@ mod pool_items;
 mod pool_routes;
 mod pools;
 mod roles;
+mod rules;
 mod sessions;
 mod snapshots;
 mod tables;
@@ -132,7 +133,7 @@ pub fn start(
     let router = pool_routes::add(router, context, Arc::clone(&authorizer), lifecycle);
     let router = router.layer(MapResponseLayer::new(status::add_error_detail::<Body>));
     Services {
-        routes: login::require_login(router, authorizer).into(),
+        routes: access::add_checks(router, authorizer).into(),
         session_stream_lookup: Box::new(move |session| registry.has_stream(LeaseId(session))),
     }
 }

@@ -16,7 +16,9 @@ impl v1::pool_policies_server::PoolPolicies for Policies {
         &self,
         request: Request<v1::GetPoolPolicyRequest>,
     ) -> RpcResult<v1::GetPoolPolicyResponse> {
-        self.0.require_user(request.metadata()).await?;
+        self.0
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         self.0.read(request).await
     }
 
@@ -24,7 +26,9 @@ impl v1::pool_policies_server::PoolPolicies for Policies {
         &self,
         request: Request<v1::ListPoolStandbysRequest>,
     ) -> RpcResult<v1::ListPoolStandbysResponse> {
-        self.0.require_user(request.metadata()).await?;
+        self.0
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         self.0.read(request).await
     }
 
@@ -32,7 +36,9 @@ impl v1::pool_policies_server::PoolPolicies for Policies {
         &self,
         request: Request<v1::SetPoolPolicyRequest>,
     ) -> RpcResult<v1::SetPoolPolicyResponse> {
-        self.0.require_user(request.metadata()).await?;
+        self.0
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         let deadline = deadline::for_call(request.metadata());
         let level = policy::feature_level(request.get_ref());
         let proposal = policy::proposal(request.into_inner()).map_err(status::malformed)?;

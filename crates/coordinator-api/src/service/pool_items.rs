@@ -20,7 +20,9 @@ impl v1::pool_items_server::PoolItems for PoolItems {
         &self,
         request: Request<v1::PutPoolItemsRequest>,
     ) -> RpcResult<v1::PutPoolItemsResponse> {
-        self.0.require_user(request.metadata()).await?;
+        self.0
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         let deadline = deadline::for_call(request.metadata());
         let proposal = batch_proposal(request.into_inner()).map_err(status::malformed)?;
         self.0
@@ -34,7 +36,9 @@ impl v1::pool_items_server::PoolItems for PoolItems {
         &self,
         request: Request<v1::SetPoolItemWeightRequest>,
     ) -> RpcResult<v1::SetPoolItemWeightResponse> {
-        self.0.require_user(request.metadata()).await?;
+        self.0
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         let deadline = deadline::for_call(request.metadata());
         let item = request.into_inner();
         let (key, weight) = (item.key, item.weight);

@@ -27,6 +27,7 @@ use super::handler::{ResponseStream, RpcResult};
 use crate::auth::{AuthError, Authorizer};
 use crate::context::ServiceContext;
 use crate::convert::Malformed;
+use crate::permission_check::PermissionCheck;
 use crate::routes::feed::{Feed, Feeds, LAG_MAX};
 use crate::routes::table::{Cursor, revision_of};
 use crate::{deadline, status};
@@ -77,18 +78,19 @@ impl PoolRoutes {
         self: Arc<Self>,
         request: Request<v1::WatchRoutesRequest>,
     ) -> RpcResult<ResponseStream<Bytes>> {
+        let (check, pool) = (PermissionCheck::of(&request), request.get_ref().pool.clone());
         let (metadata, _, request) = request.into_parts();
         let opened = self
             .context
             .shutdown_token()
-            .run_until_cancelled(self.open(&metadata, request))
+            .run_until_cancelled(self.open(&metadata, &check, request))
             .await;
         let reader = opened.ok_or_else(|| status::unavailable(Unavailable::Stopped))??;
         // In a task, because a stream that is not read is not polled, and a check in progress holds a state image.
         let (authorizer, ended) = (Arc::clone(&self.authorizer), reader.ended.clone());
         self.tasks.spawn(async move {
             ended
-                .run_until_cancelled(wait_for_invalid_login(&*authorizer, &metadata))
+                .run_until_cancelled(wait_for_revocation(&*authorizer, &metadata, &check, &pool))
                 .await;
             ended.cancel();
         });
@@ -99,12 +101,18 @@ impl PoolRoutes {
         Ok(Response::new(Box::pin(responses)))
     }
 
-    async fn open(&self, metadata: &MetadataMap, request: v1::WatchRoutesRequest) -> Result<Reader, Status> {
+    async fn open(
+        &self,
+        metadata: &MetadataMap,
+        check: &PermissionCheck,
+        request: v1::WatchRoutesRequest,
+    ) -> Result<Reader, Status> {
         let (replica, deadline) = (self.context.replica(), deadline::for_call(metadata));
         self.context.wait_for_start(deadline).await?;
         let login = self.authorizer.require_login(metadata, deadline);
         login.await.map_err(status::unauthorized)?;
         let v1::WatchRoutesRequest { pool, position } = request;
+        check.require(&pool).await?;
         if !(1..=NAME_BYTES_MAX).contains(&pool.len()) || !pool.bytes().all(|byte| byte.is_ascii_graphic()) {
             let rule = format!("must be 1 to {NAME_BYTES_MAX} visible ASCII characters");
             return Err(status::malformed(Malformed::new("pool", rule)));
@@ -142,12 +150,18 @@ impl PoolRoutes {
     }
 }
 
-async fn wait_for_invalid_login(authorizer: &dyn Authorizer, metadata: &MetadataMap) {
+async fn wait_for_revocation(
+    authorizer: &dyn Authorizer,
+    metadata: &MetadataMap,
+    check: &PermissionCheck,
+    pool: &str,
+) {
     loop {
         sleep(LOGIN_CHECK_INTERVAL).await;
         // A replica that cannot tell is behind, and ends the stream for that reason.
         let checked = authorizer.require_login(metadata, Instant::now() + LAG_MAX).await;
-        if !matches!(checked, Ok(()) | Err(AuthError::Unavailable(_))) {
+        let is_permitted = checked.and_then(|()| check.permits(pool));
+        if !matches!(is_permitted, Ok(true) | Err(AuthError::Unavailable(_))) {
             return;
         }
     }
@@ -174,7 +188,7 @@ impl Reader {
         if self.ended.is_cancelled() {
             // Not UNAUTHENTICATED: clients renew a token when the start of a call is rejected.
             return Err(resume_elsewhere(
-                "this replica is stopping, or the login is no longer valid",
+                "this replica is stopping, or the login or its permission is no longer valid",
             ));
         }
         self.changed.mark_unchanged();

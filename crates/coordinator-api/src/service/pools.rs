@@ -15,6 +15,7 @@ use crate::context::ServiceContext;
 use crate::convert::pool::proposal;
 use crate::convert::write::request_id;
 use crate::convert::{Malformed, WorkerLookupError, labels};
+use crate::permission_check::PermissionCheck;
 use crate::session::crashes::CrashDetector;
 use crate::session::order_window::OrderWindow;
 use crate::session::pool_stream::PoolStream;
@@ -65,6 +66,7 @@ impl v1::pools_server::Pools for Pools {
                 .get("quorate-digest")
                 .is_some_and(|value| value == "1"),
             connection: request.extensions().get::<Connection>().cloned(),
+            permission: PermissionCheck::of(&request),
             requests: Requests::new(request.into_inner()),
             context: self.context.clone(),
             registry: Arc::clone(&self.registry),
@@ -77,7 +79,9 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::PutPoolItemRequest>,
     ) -> RpcResult<v1::PutPoolItemResponse> {
-        self.context.require_user(request.metadata()).await?;
+        self.context
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         let deadline = deadline::for_call(request.metadata());
         let item = request.into_inner();
         let (key, payload, weight) = (item.key, item.payload.into(), item.weight);
@@ -95,7 +99,9 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::DeletePoolItemRequest>,
     ) -> RpcResult<v1::DeletePoolItemResponse> {
-        self.context.require_user(request.metadata()).await?;
+        self.context
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         let deadline = deadline::for_call(request.metadata());
         let v1::DeletePoolItemRequest { pool, key, request } = request.into_inner();
         self.change(pool, PoolChange::Delete(key), request, deadline)
@@ -105,14 +111,19 @@ impl v1::pools_server::Pools for Pools {
 
     async fn list_pools(&self, request: Request<v1::ListPoolsRequest>) -> RpcResult<v1::ListPoolsResponse> {
         self.context.require_user(request.metadata()).await?;
-        self.context.read(request).await
+        let check = PermissionCheck::of(&request);
+        let mut response = self.context.read(request).await?;
+        check.retain(&mut response.get_mut().pools, |pool| &pool.name)?;
+        Ok(response)
     }
 
     async fn list_pool_items(
         &self,
         request: Request<v1::ListPoolItemsRequest>,
     ) -> RpcResult<v1::ListPoolItemsResponse> {
-        self.context.require_user(request.metadata()).await?;
+        self.context
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         self.context.read(request).await
     }
 
@@ -120,7 +131,9 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::ListPoolWorkersRequest>,
     ) -> RpcResult<v1::ListPoolWorkersResponse> {
-        self.context.require_user(request.metadata()).await?;
+        self.context
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         self.context.read(request).await
     }
 
@@ -128,7 +141,9 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::DrainPoolWorkerRequest>,
     ) -> RpcResult<v1::DrainPoolWorkerResponse> {
-        self.context.require_user(request.metadata()).await?;
+        self.context
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         let deadline = deadline::for_call(request.metadata());
         let v1::DrainPoolWorkerRequest { pool, name, draining } = request.into_inner();
         let view = self.context.image(deadline).await?.pool(&pool);
@@ -151,7 +166,9 @@ impl v1::pools_server::Pools for Pools {
         &self,
         request: Request<v1::RetryPoolItemsRequest>,
     ) -> RpcResult<v1::RetryPoolItemsResponse> {
-        self.context.require_user(request.metadata()).await?;
+        self.context
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
         let deadline = deadline::for_call(request.metadata());
         let mut retried = 0;
         loop {

@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
 use crate::convert::role;
+use crate::permission_check::PermissionCheck;
 use crate::{deadline, status};
 
 /// `Wait` returns after this long even if nothing has changed.
@@ -26,6 +27,9 @@ impl v1::roles_server::Roles for Roles {
         request: Request<v1::RoleHeartbeatRequest>,
     ) -> RpcResult<v1::RoleHeartbeatResponse> {
         let deadline = deadline::for_call(request.metadata());
+        PermissionCheck::of(&request)
+            .require(&request.get_ref().role)
+            .await?;
         let command = role::heartbeat_command(request.into_inner()).map_err(status::malformed)?;
         let status = self.propose(command, deadline).await?;
         Ok(Response::new(role::heartbeat_response(status)))
@@ -33,6 +37,9 @@ impl v1::roles_server::Roles for Roles {
 
     async fn wait(&self, request: Request<v1::WaitRoleRequest>) -> RpcResult<v1::WaitRoleResponse> {
         let deadline = deadline::for_call(request.metadata()).min(Instant::now() + WAIT_MAX);
+        PermissionCheck::of(&request)
+            .require(&request.get_ref().role)
+            .await?;
         let last_seen = request.into_inner();
         let name = role::role_name(last_seen.role).map_err(status::malformed)?;
         self.0.wait_for_start(deadline).await?;
@@ -47,13 +54,18 @@ impl v1::roles_server::Roles for Roles {
 
     async fn list(&self, request: Request<v1::ListRolesRequest>) -> RpcResult<v1::ListRolesResponse> {
         let deadline = deadline::for_call(request.metadata());
+        let check = PermissionCheck::of(&request);
         let name = request.into_inner().role.map(role::role_name).transpose();
         let name = name.map_err(status::malformed)?;
+        if let Some(name) = &name {
+            check.require(name).await?;
+        }
         let image = self.0.image(deadline).await?;
-        let roles = match name {
+        let mut roles = match name {
             Some(name) => image.role(&name).iter().map(role::info).collect(),
             None => role::list(&image),
         };
+        check.retain(&mut roles, |role| &role.name)?;
         Ok(Response::new(v1::ListRolesResponse { roles }))
     }
 
@@ -62,8 +74,12 @@ impl v1::roles_server::Roles for Roles {
         request: Request<v1::TransferRoleRequest>,
     ) -> RpcResult<v1::TransferRoleResponse> {
         let deadline = deadline::for_call(request.metadata());
-        self.0.require_root(request.metadata(), deadline).await?;
-        let name = request.get_ref().role.clone();
+        let (check, name) = (PermissionCheck::of(&request), request.get_ref().role.clone());
+        if check.is_on() {
+            check.require(&name).await?;
+        } else {
+            self.0.require_root(request.metadata(), deadline).await?;
+        }
         let command = role::transfer_command(request.into_inner()).map_err(status::malformed)?;
         self.propose(command, deadline).await?;
         let image = self.0.replica().stale_image().ok();

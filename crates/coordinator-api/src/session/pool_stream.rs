@@ -10,7 +10,7 @@ use quorate_api::v1::join_pool_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
 use quorate_coordinator::{CoordinatorReply, LeaseId, POOL_WORKER_KIND, PoolChange, PoolView, WorkCommand};
 use quorate_host::Connection;
-use quorate_machine::Reply;
+use quorate_machine::{Reply, StateImage};
 use quorate_server::status_message::millis;
 use quorate_state::feature;
 use quorate_types::{Epoch, Revision};
@@ -32,12 +32,14 @@ use super::requests::Requests;
 use crate::context::ServiceContext;
 use crate::convert::session::OpenRequest;
 use crate::convert::{Malformed, pool};
+use crate::permission_check::PermissionCheck;
 use crate::status;
 
 pub(crate) struct PoolStream {
     /// In their stored form, as capacities.
     pub(crate) labels: Vec<(String, u64)>,
     pub(crate) zone: String,
+    pub(crate) permission: PermissionCheck,
     pub(crate) requests: Requests<v1::JoinPoolRequest>,
     pub(crate) window: OrderWindow,
     pub(crate) takes_digest: bool,
@@ -107,6 +109,9 @@ impl PoolStream {
         };
         let (resumed, deadline) = (open.session_id != 0, Instant::now() + ATTEMPT_TIMEOUT);
         let (id, epoch) = self.session_for(open, deadline).await.map_err(Err)?;
+        if resumed {
+            self.check_resume(id, deadline).await?;
+        }
         let renewed = renew(&self.context, id, epoch, Some(deadline))
             .await
             .map_err(Err)?;
@@ -166,6 +171,7 @@ impl PoolStream {
                 PoolChange::Join { worker, ttl_ms }
             }
         };
+        self.permission.require(&open.pool).await?;
         let replacement = (self.context.replica().stale_image().ok())
             .and_then(|image| image.pool(&open.pool)?.session_of(POOL_WORKER_KIND, &open.name))
             .map(|old| self.registry.replacement(old, Some(&open.pool), self.client()));
@@ -183,6 +189,17 @@ impl PoolStream {
             }
             _ => Err(Status::internal("a join had the result of another command")),
         }
+    }
+
+    /// The session decides the pool, whichever one the request names. This precedes the renewal and the
+    /// registration, which would keep another's session alive and displace its stream.
+    async fn check_resume(&mut self, session: LeaseId, deadline: Instant) -> Result<(), StreamEnd> {
+        let pool_in = |image: &StateImage| Some(image.pool_of_session(session)?.name().to_owned());
+        let pool = self.context.find(pool_in, deadline).await.map_err(Err)?;
+        self.permission
+            .require(&pool.ok_or_else(fenced)?)
+            .await
+            .map_err(Err)
     }
 
     async fn serve(&mut self, joined: &mut Joined) -> Result<ResponseKind, StreamEnd> {

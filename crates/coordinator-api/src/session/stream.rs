@@ -216,6 +216,13 @@ impl AttachStream {
                 Ok((grant, false))
             }
             OpenRequest::Resume { session, epoch } => {
+                // A renewal would also accept the session of a pool, which needs another permission.
+                let found = self
+                    .context
+                    .find(|image| image.session(session).map(drop), deadline);
+                if found.await.map_err(Action::Fail)?.is_none() {
+                    return Err(Action::End(closed(Why::Fenced)));
+                }
                 let renewed = renew(&self.context, session, epoch, Some(deadline))
                     .await
                     .map_err(Action::Fail)?;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_host::{BoxFuture, Clock};
-use quorate_kv::{KvAuthError, KvRequirement};
+use quorate_kv::{KvAuthError, KvOp, KvPut, KvRange, KvRequirement, KvTxn};
 use quorate_machine::StateImage;
 use quorate_replica::{Replica, wait_for_recent_lead};
 use tokio::time::Instant;
@@ -79,17 +80,56 @@ impl TokenChecker {
     ) -> BoxFuture<'_, Result<(), Denied>> {
         let credentials = Credentials::of(metadata);
         Box::pin(async move {
-            let (replica, need) = (&self.replica, &KvRequirement::Authenticated);
-            // A new leader's first commit confirms its state a round trip before a barrier would.
-            let checked = tokio::select! {
-                biased;
-                Some(()) = wait_for_recent_lead(replica, BARRIER_VALID_FOR) => {
-                    self.guard.require_local(replica, &credentials, need, deadline).await
-                }
-                checked = self.guard.require_in_recent_state(replica, &credentials, need, deadline) => checked,
-            };
-            checked.map_err(|denied| self.prompt_for_login(&credentials, denied))
+            self.require_recently(&credentials, &KvRequirement::Authenticated, deadline)
+                .await
         })
+    }
+
+    /// Checks that the caller may write `key`, or else read it, in a state as recent as for [`Self::require_login`].
+    pub fn require_key(
+        &self,
+        metadata: &MetadataMap,
+        key: &str,
+        is_write: bool,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), Denied>> {
+        let (credentials, txn) = (Credentials::of(metadata), txn_on(key, is_write));
+        Box::pin(async move {
+            self.require_recently(&credentials, &KvRequirement::Txn(&txn), deadline)
+                .await
+        })
+    }
+
+    /// Whether the caller may write `key`, or else read it, in the local state.
+    pub fn permits_key(&self, metadata: &MetadataMap, key: &str, is_write: bool) -> Result<bool, Denied> {
+        let image = self.replica.stale_image().map_err(Denied::Unavailable)?;
+        let (credentials, txn) = (Credentials::of(metadata), txn_on(key, is_write));
+        match self
+            .guard
+            .authorize(&image, &credentials, &KvRequirement::Txn(&txn))
+        {
+            Ok(_) => Ok(true),
+            Err(Denied::NotPermitted(KvAuthError::PermissionDenied)) => Ok(false),
+            Err(denied) => Err(denied),
+        }
+    }
+
+    async fn require_recently(
+        &self,
+        credentials: &Credentials,
+        need: &KvRequirement<'_>,
+        deadline: Instant,
+    ) -> Result<(), Denied> {
+        let replica = &self.replica;
+        // A new leader's first commit confirms its state a round trip before a barrier would.
+        let checked = tokio::select! {
+            biased;
+            Some(()) = wait_for_recent_lead(replica, BARRIER_VALID_FOR) => {
+                self.guard.require_local(replica, credentials, need, deadline).await
+            }
+            checked = self.guard.require_in_recent_state(replica, credentials, need, deadline) => checked,
+        };
+        checked.map_err(|denied| self.prompt_for_login(credentials, denied))
     }
 
     /// The caller's user name in `image`, or `None` while authentication is off.
@@ -113,5 +153,25 @@ impl TokenChecker {
                 .await
                 .map_err(|denied| self.prompt_for_login(&credentials, denied))
         })
+    }
+}
+
+/// A transaction that needs exactly the permission to write or to read `key`. It is only checked, and never runs.
+fn txn_on(key: &str, is_write: bool) -> KvTxn {
+    let key = Bytes::copy_from_slice(key.as_bytes());
+    let op = if is_write {
+        KvOp::Put(KvPut {
+            key,
+            ..KvPut::default()
+        })
+    } else {
+        KvOp::Range(KvRange {
+            key,
+            ..KvRange::default()
+        })
+    };
+    KvTxn {
+        success: vec![op],
+        ..KvTxn::default()
     }
 }

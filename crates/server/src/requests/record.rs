@@ -44,6 +44,7 @@ pub(crate) struct RequestRecord {
 #[derive(Default)]
 struct State {
     user: Option<Arc<str>>,
+    missing_permission: Option<String>,
     head: Vec<u8>,
     deletes_from: Vec<String>,
     work: Work,
@@ -209,6 +210,7 @@ impl RequestRecord {
                     client = self.address.map(tracing::field::display),
                     user = state.user.as_ref().map(|user| subject::text(user.as_bytes())),
                     subject = Some(subject()).filter(|subject| !subject.is_empty()),
+                    needs = state.missing_permission,
                     deletes_from = Some(state.deletes_from.join(" ")).filter(|keys| !keys.is_empty()),
                     deleted = (work.deleted > 0).then_some(work.deleted),
                     ?result,
@@ -258,6 +260,12 @@ impl Record for RequestRecord {
         let mut state = self.state();
         match fact {
             Fact::User(name) => _ = state.user.get_or_insert_with(|| name.into()),
+            Fact::MissingPermission(permission) => {
+                let words = permission
+                    .splitn(2, ' ')
+                    .map(|word| subject::text(word.as_bytes()));
+                state.missing_permission = Some(Vec::from_iter(words).join(" "));
+            }
             Fact::Ran(time) => state.work.ran += time,
             Fact::Writes => state.work.writes = true,
             Fact::DeletesFrom(key) if state.deletes_from.len() < DELETED_RANGES_MAX => {
