@@ -299,3 +299,44 @@ async fn a_session_that_one_of_the_same_name_replaces_is_logged_with_both_client
         ],
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_names_the_missing_permission_to_the_client_and_in_the_log() {
+    let cluster = TestCluster::with_flags(1, &["--require-permissions"]).await;
+    let address = &cluster.local.seeds()[0];
+    let mut auth = AuthClient::connect(format!("http://{address}")).await.unwrap();
+    let user = etcd::AuthUserAddRequest {
+        name: "intern".into(),
+        password: SECRET.into(),
+        ..Default::default()
+    };
+    auth.user_add(user).await.unwrap();
+    crate::auth::enable_auth(address).await;
+
+    let delete = format!("pool delete shards eu-1 --user intern:{SECRET}");
+    let remedy = "etcdctl role grant-permission ROLE readwrite /quorate/pools/shards";
+    let denied = cluster.run(&words(&delete));
+    assert!(
+        denied.code == Some(1) && denied.err.contains(remedy),
+        "{}",
+        denied.err
+    );
+    let client = quorate_client::Client::builder(cluster.local.seeds())
+        .credentials(quorate_client::Credentials::new("intern", SECRET))
+        .connect()
+        .unwrap();
+    let worker = quorate_client::Worker::pool(&client, "shards", "w");
+    assert!(worker.start(async |_| Ok(())).await.is_err());
+
+    for parts in [
+        ["DeletePoolItem", "intern", "readwrite /quorate/pools/shards"],
+        ["JoinPool", "intern", "read /quorate/pools/shards"],
+    ] {
+        let is_wanted =
+            |line: &str| line.contains("quorate::audit") && parts.iter().all(|part| line.contains(part));
+        WAIT.until("the denial is logged", async || {
+            logs(&cluster).lines().any(is_wanted)
+        })
+        .await;
+    }
+}

@@ -143,6 +143,29 @@ async fn the_common_name_is_the_user_on_every_api() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_user_of_a_certificate_needs_permissions_too() {
+    let secured = TlsCluster::start(true, |_, builder| {
+        builder.client_cert_user(true).require_permissions(true)
+    })
+    .await;
+    let [root, worker] = ["root", "worker"].map(|name| secured.client(name).connect().unwrap());
+    root.pool("p").put("k", "", 1).await.unwrap();
+    assert_denied(worker.pool("p").delete("k").await, "readwrite /quorate/pools/p");
+    assert_eq!(worker.pools().await.unwrap(), []);
+    let with_password = secured
+        .client("worker")
+        .credentials(Credentials::new("root", PASSWORD));
+    with_password
+        .connect()
+        .unwrap()
+        .pool("p")
+        .delete("k")
+        .await
+        .unwrap();
+    secured.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_auth_needs_client_cert_user_and_a_client_ca() {
     let by_default = TlsCluster::start(true, |_, builder| builder).await;
     let unverified = TlsCluster::start(false, |_, builder| builder.client_cert_user(true)).await;

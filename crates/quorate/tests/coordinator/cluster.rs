@@ -175,6 +175,11 @@ impl Cluster {
         number
     }
 
+    /// Reserves an address at which a replica of this cluster can listen.
+    pub(crate) async fn reserve_address(&self) -> String {
+        self.network.address().await
+    }
+
     pub(crate) async fn start_joining(&mut self, number: usize) {
         let coordinator = self.builder(number).joins(true).start().await.unwrap();
         self.running[number] = Some(coordinator);

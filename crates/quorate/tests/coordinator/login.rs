@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::{Clock, SystemClock};
+use quorate_api::authpb::{Permission, permission};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{
-    AuthEnableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
-    AuthUserGrantRoleRequest, AuthenticateRequest,
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthStatusRequest,
+    AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
 };
 use quorate_api::v1;
 use quorate_api::v1::snapshots_client::SnapshotsClient;
@@ -42,6 +43,31 @@ pub(crate) async fn enable_auth_at(channel: Channel) {
     };
     rpc(auth.user_grant_role(grant)).await;
     rpc(auth.auth_enable(AuthEnableRequest {})).await;
+}
+
+/// Adds a user, and a role of the same name with a permission for each key. Authentication must be off.
+pub(crate) async fn add_user(channel: Channel, name: &str, access: permission::Type, keys: &[&str]) {
+    let (mut auth, name) = (AuthClient::new(channel), || name.to_owned());
+    let add = AuthUserAddRequest {
+        name: name(),
+        password: PASSWORD.to_owned(),
+        ..AuthUserAddRequest::default()
+    };
+    rpc(auth.user_add(add)).await;
+    rpc(auth.role_add(AuthRoleAddRequest { name: name() })).await;
+    for key in keys {
+        let perm = Some(Permission {
+            perm_type: access.into(),
+            key: (*key).to_owned().into(),
+            ..Permission::default()
+        });
+        rpc(auth.role_grant_permission(AuthRoleGrantPermissionRequest { name: name(), perm })).await;
+    }
+    rpc(auth.user_grant_role(AuthUserGrantRoleRequest {
+        user: name(),
+        role: name(),
+    }))
+    .await;
 }
 
 pub(crate) async fn log_in(cluster: &Cluster, number: usize, name: &str) -> String {

@@ -25,6 +25,7 @@ mod joining;
 mod lifecycle;
 mod login;
 mod old_images;
+mod permissions;
 mod redirect;
 mod released_api;
 mod request_ids;
