@@ -1,0 +1,74 @@
+"""A cluster with `require_permissions`, whose workers have only a worker's permission."""
+
+import os
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from pools import Pool
+from quorate_worker import Login
+from replicas import ENVIRONMENT, WAIT_SECONDS, Cluster
+from test_routers import assert_follows_a_put, router
+
+pytestmark = pytest.mark.slow
+LOGIN = {"QUORATE_USER": "worker:word"}
+
+
+def etcdctl(cluster: Cluster, command: str, *flags: str) -> None:
+    program = Path(os.environ.get("QUORATE_ETCD_BIN", ""), "etcdctl")
+    timeouts = [f"--command-timeout={WAIT_SECONDS}s", f"--dial-timeout={WAIT_SECONDS}s"]
+    subprocess.run([program, f"--endpoints={cluster.seeds}", *timeouts, *flags, *command.split()], check=True, env=ENVIRONMENT)
+
+
+def grant(pool: Pool) -> None:
+    etcdctl(pool.cluster, f"role grant-permission workers read /quorate/pools/{pool.name}", "--user=root:secret")
+
+
+def require_permissions(cluster: Cluster) -> None:
+    for name in cluster.members:
+        cluster.stop(name, by=signal.SIGTERM)
+        cluster.start(name, require_permissions="true")
+        cluster.wait_until_whole()
+
+
+@pytest.fixture
+def cluster(built: Callable[[str], str], tmp_path: Path) -> Iterator[Cluster]:
+    with Cluster(built("quorate"), tmp_path, login=Login("root", "secret")) as cluster:
+        cluster.wait_until_whole()
+        for command in ("user add root:secret", "user grant-role root root", "user add worker:word", "role add workers"):
+            etcdctl(cluster, command)
+        etcdctl(cluster, "user grant-role worker workers")
+        etcdctl(cluster, "auth enable")
+        yield cluster
+
+
+def test_a_worker_keeps_its_items_while_the_setting_is_turned_on_and_through_a_failover(pool: Pool, cluster: Cluster) -> None:
+    grant(pool)
+    pool.put("a")
+    pool.start("one", ttl=600, **LOGIN)
+    before = pool.settle(one=1)
+    require_permissions(cluster)
+    cluster.kill(cluster.leader())
+    pool.put("b")
+    assert before < pool.settle(one=2)
+
+
+def test_a_worker_without_the_permission_fails_at_its_start(pool: Pool, cluster: Cluster) -> None:
+    require_permissions(cluster)
+    worker = pool.start("one", stderr=subprocess.PIPE, **LOGIN)
+    assert f"read /quorate/pools/{pool.name}" in worker.communicate(timeout=WAIT_SECONDS)[1]
+    assert worker.returncode == 1
+
+
+@pytest.mark.parametrize("program", ["python", "go"], indirect=True)
+def test_a_router_needs_the_permission(pool: Pool, cluster: Cluster, program: list[str], capfd: pytest.CaptureFixture[str]) -> None:
+    require_permissions(cluster)
+    with router(pool, program, **LOGIN) as owner:
+        assert not owner("a")
+    assert f"read /quorate/pools/{pool.name}" in capfd.readouterr().err
+    grant(pool)
+    pool.start("one", **LOGIN)
+    with router(pool, program, **LOGIN) as owner:
+        assert_follows_a_put(pool, owner, "a")
