@@ -22,6 +22,7 @@ pub mod http2;
 mod keepalive;
 mod memory;
 mod network;
+mod pipes;
 mod priority;
 pub mod request;
 mod slow_dials;
@@ -41,6 +42,7 @@ pub use grpc::{channel_endpoint, connect, connect_lazy, connect_lazy_with_keepal
 pub use keepalive::{KeepaliveStream, PING_TIMEOUT_OFF, TrafficCounter};
 pub use memory::{ResidentMemory, hard_memory_limit_bytes, memory_limit_bytes};
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
+pub use pipes::Pipes;
 pub use priority::lower_thread_priority;
 pub use slow_dials::continue_slow_dials;
 pub use socket::{Socket, TcpCounters};
