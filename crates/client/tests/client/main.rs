@@ -16,7 +16,6 @@ mod cluster;
 mod former_names;
 mod leader;
 mod model;
-mod network;
 mod replica;
 mod seeds;
 mod session;
