@@ -23,9 +23,9 @@ async fn invalid_seeds_are_rejected_at_once() {
     let many: Vec<String> = (0..17).map(|n| format!("q{n}:1")).collect();
     let cases: &[(&str, Vec<String>)] = &[
         ("no seeds", vec![]),
-        ("no port", vec!["q1".to_owned()]),
-        ("a URL scheme", vec!["http://q1:2379".to_owned()]),
-        ("an empty seed", vec!["q1:2379".to_owned(), String::new()]),
+        ("a bad port", vec!["q1:2379".to_owned(), "q2:port".to_owned()]),
+        ("https without TLS", vec!["https://q1:2379".to_owned()]),
+        ("an empty seed", vec![String::new()]),
         ("too many seeds", many),
     ];
     for (name, seeds) in cases {
@@ -35,6 +35,12 @@ async fn invalid_seeds_are_rejected_at_once() {
             "{name}: {error}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_needs_no_port() {
+    let cluster = Cluster::of_three().await;
+    client_with(&cluster, &["q2"]).ready().await.expect("connected");
 }
 
 #[tokio::test(start_paused = true)]

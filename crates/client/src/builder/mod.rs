@@ -1,11 +1,12 @@
 //! Configures and creates a client. Invalid addresses are reported before any connection is attempted.
 
+mod seeds;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::{Network, Tcp};
 use quorate_tls::{ClientFiles, ClientTls};
-use quorate_types::check_address;
 
 use crate::client::Client;
 use crate::core::Core;
@@ -28,14 +29,14 @@ pub struct Builder {
 }
 
 impl Client {
-    /// Creates a client with default settings. `seeds` are `host:port` addresses of replicas.
+    /// Creates a client with default settings. [`Client::builder`] describes the `seeds`.
     pub fn connect<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Result<Self, Error> {
         Self::builder(seeds).connect()
     }
 
-    /// Returns a builder for a client. `seeds` are `host:port` addresses of replicas, and host names are
-    /// resolved on every connection attempt. One reachable seed is enough; the client discovers the other
-    /// replicas from it.
+    /// Returns a builder for a client. `seeds` are addresses of replicas: `HOST` for the port 2379, `HOST:PORT`,
+    /// a URL, or a list of them as in `QUORATE_SEEDS`. Host names are resolved on every connection attempt. One
+    /// reachable seed is enough; the client discovers the other replicas from it.
     pub fn builder<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Builder {
         Builder::new(seeds.into_iter().map(Into::into).collect())
     }
@@ -84,36 +85,24 @@ impl Builder {
     }
 
     /// Creates the client. It connects in the background, so the cluster need not be running yet. Fails with
-    /// [`Error::Invalid`] if there are no seeds, too many seeds, or a seed that is not `host:port`, or if a TLS
+    /// [`Error::Invalid`] if there are no seeds, too many seeds, or an invalid seed, or if a TLS
     /// file cannot be used.
     ///
     /// # Panics
     /// Panics if called outside a tokio runtime.
     pub fn connect(self) -> Result<Client, Error> {
-        if self.seeds.is_empty() {
-            return Err(Error::invalid(
-                "seeds",
-                "none given; list at least one replica as host:port",
-            ));
-        }
-        if self.seeds.len() > SEEDS_MAX {
-            let given = self.seeds.len();
+        let seeds = seeds::parse(&self.seeds, self.tls.is_some());
+        let seeds = seeds.map_err(|why| Error::invalid("seeds", why))?;
+        if seeds.len() > SEEDS_MAX {
+            let given = seeds.len();
             return Err(Error::invalid(
                 "seeds",
                 format!("{given} given; the maximum is {SEEDS_MAX}"),
             ));
         }
-        for seed in &self.seeds {
-            check_address(seed).map_err(|error| Error::invalid("seeds", error.to_string()))?;
-        }
         let tls = self.tls.as_ref().map(ClientTls::load).transpose();
         let tls = tls.map_err(|error| Error::invalid(error.file().setting(), error.line()))?;
-        let core = Core::start(
-            self.seeds,
-            self.network,
-            tls.clone(),
-            self.credentials.map(Login::new),
-        );
+        let core = Core::start(seeds, self.network, tls.clone(), self.credentials.map(Login::new));
         if let Some(tls) = tls {
             core.spawn_tls_reload(tls);
         }
