@@ -38,16 +38,20 @@ const ELECTION_WAIT: Duration = Duration::from_millis(100);
 /// retries at another replica, which queues or redirects the request. A client can also opt out of staggering
 /// by setting `hurried`. With fewer streams, updates are immediate, which spares clients those retries.
 const STAGGER_ABOVE_LISTENERS: usize = 16;
-/// The average interval between staggered updates.
-const STAGGER_INTERVAL: Duration = Duration::from_micros(500);
+/// Staggered updates start this long after the election for each listener, and at most [`ELECTION_WAIT`] after its
+/// start. A few workers cannot delay the first commit much, so they wait less.
+const HEAD_START_PER_LISTENER: Duration = Duration::from_micros(200);
+/// The average interval between staggered updates. Up to 4,000 clients are then notified before they have been
+/// without a leader for the 500 ms after which they start to probe the replicas.
+const STAGGER_INTERVAL: Duration = Duration::from_micros(100);
 const STAGGER_WINDOW_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster {
     context: ServiceContext,
     crashes: Arc<CrashDetector>,
-    /// Each open topology stream holds a clone, so the reference count counts the listeners.
+    /// Each open topology stream that is not hurried holds a clone, so the reference count counts the listeners.
     listeners: Arc<()>,
-    /// Leadership changes, delayed by [`ELECTION_WAIT`], for staggered streams. Otherwise each step of
+    /// Leadership changes, delayed by up to [`ELECTION_WAIT`], for staggered streams. Otherwise each step of
     /// an election would wake thousands of streams while the election and the first requests need CPU.
     debounced: watch::Receiver<Leadership>,
     started: Instant,
@@ -57,9 +61,11 @@ impl Cluster {
     pub(super) fn start(context: ServiceContext, crashes: Arc<CrashDetector>, lifecycle: &Lifecycle) -> Self {
         let (publish, debounced) = watch::channel(Leadership::default());
         let mut leadership = context.replica().leadership();
+        let listeners = Arc::<()>::default();
+        let counted = Arc::downgrade(&listeners);
         let debouncing = async move {
             while leadership.changed().await.is_ok() {
-                sleep(ELECTION_WAIT).await;
+                wait_for_head_start(&mut leadership, counted.strong_count()).await;
                 publish.send_replace(leadership.borrow_and_update().clone());
             }
         };
@@ -69,7 +75,7 @@ impl Cluster {
         Self {
             context,
             crashes,
-            listeners: Arc::default(),
+            listeners,
             debounced,
             started: Instant::now(),
         }
@@ -95,8 +101,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let watch = TopologyWatch {
             _process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
             context: self.context.clone(),
-            listeners: Arc::clone(&self.listeners),
-            skip_stagger: request.get_ref().hurried,
+            listeners: (!request.get_ref().hurried).then(|| Arc::clone(&self.listeners)),
             leadership: self.context.replica().leadership(),
             debounced,
             members: self.context.replica().members(),
@@ -150,8 +155,8 @@ impl v1::cluster_server::Cluster for Cluster {
 struct TopologyWatch {
     _process: Option<ProcessStream>,
     context: ServiceContext,
-    listeners: Arc<()>,
-    skip_stagger: bool,
+    /// `None` if the stream is hurried.
+    listeners: Option<Arc<()>>,
     leadership: watch::Receiver<Leadership>,
     debounced: watch::Receiver<Leadership>,
     started: Instant,
@@ -166,8 +171,8 @@ impl TopologyWatch {
     async fn next(&mut self) -> Option<v1::Topology> {
         let reload_members = loop {
             let Some(due) = self.next_send_at else { break true };
-            let listeners = Arc::strong_count(&self.listeners);
-            let staggered = (listeners > STAGGER_ABOVE_LISTENERS && !self.skip_stagger).then_some(listeners);
+            let listeners = self.listeners.as_ref().map(Arc::strong_count);
+            let staggered = listeners.filter(|&listeners| listeners > STAGGER_ABOVE_LISTENERS);
             let leadership = match staggered {
                 Some(_) => &mut self.debounced,
                 None => &mut self.leadership,
@@ -228,6 +233,15 @@ impl TopologyWatch {
     }
 }
 
+async fn wait_for_head_start(leadership: &mut watch::Receiver<Leadership>, listeners: usize) {
+    let head_start = async {
+        // An error means that the replica is gone, which the caller sees next.
+        drop(leadership.wait_for(|now| now.leader.is_some()).await);
+        sleep(HEAD_START_PER_LISTENER * u32::try_from(listeners).unwrap_or(u32::MAX)).await;
+    };
+    drop(timeout(ELECTION_WAIT, head_start).await);
+}
+
 fn stagger_window(listeners: usize) -> Duration {
     let listeners = u32::try_from(listeners).unwrap_or(u32::MAX);
     STAGGER_WINDOW_MAX.min(STAGGER_INTERVAL * listeners)
@@ -235,14 +249,33 @@ fn stagger_window(listeners: usize) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use quorate_replica::Leader;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_head_start_grows_with_listeners_and_never_outlasts_the_election_wait() {
+        for (has_leader, listeners, want_ms) in [(true, 30, 6), (true, 10_000, 100), (false, 30, 100)] {
+            let leader = has_leader.then(|| Leader {
+                node: NodeId(1),
+                client_address: String::new(),
+            });
+            let (_replica, mut leadership) = watch::channel(Leadership {
+                leader,
+                ..Leadership::default()
+            });
+            let began = Instant::now();
+            wait_for_head_start(&mut leadership, listeners).await;
+            assert_eq!(began.elapsed().as_millis(), want_ms, "{listeners} listeners");
+        }
+    }
 
     #[test]
     fn stagger_window_grows_with_listeners_up_to_a_second() {
         let cases = [
-            (17, 8),
-            (200, 100),
-            (2_000, 1_000),
+            (30, 3),
+            (1_000, 100),
+            (10_000, 1_000),
             (100_000, 1_000),
             (usize::MAX, 1_000),
         ];
