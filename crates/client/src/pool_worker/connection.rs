@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::monitor::PoolWorkerMonitor;
 use super::opener::{Opener, PoolStream, SessionEnd, StreamEnd, receive};
 use crate::call::{AttemptResult, Router, Target};
-use crate::session::{SilenceTimer, abandon};
+use crate::session::{SilenceTimer, abandon, is_urgent};
 use crate::timers::keepalive;
 use crate::topology::Topology;
 
@@ -86,6 +86,7 @@ impl Connection {
             let route = stream.route.clone();
             let connected = monitor.mark_connected();
             self.timer.on_opened();
+            self.hurry_if_urgent(topology);
             self.on_renewed(stream.sent_at);
             self.emit(Event::Opened {
                 requests: stream.requests.clone(),
@@ -120,11 +121,18 @@ impl Connection {
                 () = sleep_until(stream.sent_at + keepalive(self.ttl)) => {
                     stream.sent_at = Instant::now();
                     self.timer.on_keepalive_sent();
+                    self.hurry_if_urgent(topology);
                     let _ = stream.requests.send(Some(RequestKind::KeepAlive(v1::KeepAlive {})));
                 }
                 response = receive(&mut stream.responses) => self.on_response(stream, response?),
                 () = self.timer.needs_replacement(topology) => return Ok(()),
             }
+        }
+    }
+
+    fn hurry_if_urgent(&self, topology: &Topology) {
+        if is_urgent(self.ttl, self.is_strict) {
+            topology.hurry();
         }
     }
 

@@ -17,9 +17,9 @@ use tonic::{Extensions, Request, Status, Streaming};
 use crate::call::{AttemptResult, Failure, Router};
 use crate::deadline::lenient_timeout;
 use crate::error::{Error, Outcome};
-use crate::session::{CloseReason, close_reason, failover_delay, resume_delay};
+use crate::session::{CloseReason, Failover, close_reason, resume_delay};
 use crate::status_text::describe_status;
-use crate::timers::{OPEN_TIMEOUT, resume_max};
+use crate::timers::{OPEN_TIMEOUT, PROBE_AFTER};
 use crate::topology::{Route, Topology};
 
 pub(super) const PREPARES_HEADER: &str = "quorate-prepares";
@@ -62,23 +62,33 @@ impl Opener {
     ) -> Result<PoolStream, SessionEnd> {
         let ttl = Duration::from_millis(self.open.ttl_ms);
         let (mut leader_version, mut failures) = (last.map(|last| last.leader_version), 0_u32);
+        let mut failover = Failover::start(resume_within, ttl, self.open.strict);
         while let Some(route) = router.next_route().await {
-            let mut delay = if leader_version.replace(route.leader_version) == Some(route.leader_version) {
-                resume_delay(failures, ttl, entropy::random_fraction())
-            } else {
+            let is_new_version = leader_version.replace(route.leader_version) != Some(route.leader_version);
+            if is_new_version {
                 failures = 0;
-                failover_delay(resume_within.min(resume_max(ttl)), entropy::random_fraction())
-            };
-            let is_same_leader = last.is_some_and(|last| last.node == route.node);
-            if failures == 0 && is_same_leader && self.metadata.contains_key(PREPARES_HEADER) {
-                delay = Duration::ZERO;
             }
+            let is_same_leader = last.is_some_and(|last| last.node == route.node);
+            let has_standbys = self.metadata.contains_key(PREPARES_HEADER);
+            let (delay, probe_after) = if failures == 0 && (last.is_none() || is_same_leader && has_standbys)
+            {
+                (Duration::ZERO, PROBE_AFTER)
+            } else if is_new_version || failures == 0 && !topology.knows_leader() {
+                let delay = failover.delay(topology);
+                (delay, failover.probe_after(delay))
+            } else {
+                (
+                    resume_delay(failures, ttl, entropy::random_fraction()),
+                    PROBE_AFTER,
+                )
+            };
             let AttemptResult::Completed(()) = router.delay_attempt(&route, delay).await else {
                 continue;
             };
+            failover.on_attempt();
             failures = failures.saturating_add(1);
             match router
-                .run_attempt(&route, Box::pin(self.attempt(topology, &route)))
+                .run_attempt(&route, Box::pin(self.attempt(topology, &route, probe_after)))
                 .await
             {
                 AttemptResult::Completed(Ok(stream)) => {
@@ -126,7 +136,12 @@ impl Opener {
         Ok(())
     }
 
-    async fn attempt(&mut self, topology: &Topology, route: &Route) -> Result<PoolStream, StreamEnd> {
+    async fn attempt(
+        &mut self,
+        topology: &Topology,
+        route: &Route,
+        probe_after: Duration,
+    ) -> Result<PoolStream, StreamEnd> {
         let sent_at = Instant::now();
         let (requests, outgoing) = unbounded_channel();
         let _ = requests.send(Some(RequestKind::Open(self.open.clone())));
@@ -147,7 +162,7 @@ impl Opener {
                 first => (None, first, responses),
             })
         });
-        let first = topology.report_if_overdue(opening).await;
+        let first = topology.report_if_overdue_after(probe_after, opening).await;
         let (digest, first, responses) = first.ok_or_else(|| unavailable("no response in time"))??;
         let Some(ResponseKind::Opened(opened)) = first else {
             return Err(unavailable("the first response was not `opened`"));

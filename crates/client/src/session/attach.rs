@@ -60,21 +60,14 @@ pub(super) fn request(kind: attach_request::Kind) -> v1::AttachRequest {
     v1::AttachRequest { kind: Some(kind) }
 }
 
-/// Opens the session stream to `route` after `delay`, unless the leader changes or is re-elected meanwhile.
+/// Opens the session stream to `route`, unless the leader changes meanwhile. A response is late after `probe_after`.
 pub(super) async fn attach(
     topology: &Topology,
     router: &mut Router,
     route: Route,
-    delay: Duration,
+    probe_after: Duration,
     open: v1::OpenSession,
 ) -> AttachResult {
-    let superseded =
-        || AttachResult::Retry(format!("the leader changed while attaching to {}", route.address));
-    match router.delay_attempt(&route, delay).await {
-        AttemptResult::Completed(()) => {}
-        AttemptResult::Superseded => return superseded(),
-        AttemptResult::Closed => return AttachResult::ClientClosed,
-    }
     let is_resuming = open.session_id != 0;
     let (requests, outgoing) = mpsc::channel(REQUEST_QUEUE_MAX);
     // This cannot fail, because the queue is new and empty.
@@ -89,7 +82,7 @@ pub(super) async fn attach(
             Ok::<_, Status>((responses, first.and_then(|first| first.kind)))
         });
         topology
-            .report_if_overdue(result)
+            .report_if_overdue_after(probe_after, result)
             .await
             .map(|result| result.map(|(responses, first)| (sent, responses, first)))
     };
@@ -105,7 +98,9 @@ pub(super) async fn attach(
                 route.address
             ));
         }
-        AttemptResult::Superseded => return superseded(),
+        AttemptResult::Superseded => {
+            return AttachResult::Retry(format!("the leader changed while attaching to {}", route.address));
+        }
         AttemptResult::Closed => return AttachResult::ClientClosed,
     };
     match first {

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::attach::{CloseReason, SessionStream, close_reason, request};
 use super::dropped::abandon;
+use super::failover::is_urgent;
 use super::resume::{SessionEnd, leader_term, resume};
 use super::silence::SilenceTimer;
 use super::state::{SessionState, SessionTracker};
@@ -84,6 +85,7 @@ impl KeepaliveTask {
         let leader = leader_term(&topology);
         router.reset_backoff();
         self.timer.on_opened();
+        self.hurry_if_urgent();
         self.resume_window = Duration::from_millis(stream.opened.resume_within_ms);
         if let Some(assignments) = &self.assignments {
             assignments.on_attached();
@@ -189,6 +191,7 @@ impl KeepaliveTask {
                     }
                     self.tracker.on_keepalive_sent(Instant::now());
                     self.timer.on_keepalive_sent();
+                    self.hurry_if_urgent();
                 }
                 () = self.timer.needs_replacement(&self.core.topology) => return StreamEnd::Silent,
                 report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
@@ -199,6 +202,12 @@ impl KeepaliveTask {
                     self.publish();
                 }
             }
+        }
+    }
+
+    fn hurry_if_urgent(&self) {
+        if is_urgent(self.ttl, false) {
+            self.core.topology.hurry();
         }
     }
 

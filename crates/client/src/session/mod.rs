@@ -6,6 +6,7 @@
 
 mod attach;
 mod dropped;
+mod failover;
 mod keepalive;
 mod resume;
 mod silence;
@@ -23,20 +24,22 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::assignments::SharedAssignments;
-use crate::call::{Router, Target};
+use crate::call::{AttemptResult, Router, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::pages::all_pages;
+use crate::timers::PROBE_AFTER;
 use attach::{AttachResult, SessionStream, attach};
 use keepalive::{CloseRequest, KeepaliveTask};
 use state::SessionTracker;
 
 pub(crate) use attach::{CloseReason, close_reason};
 pub(crate) use dropped::abandon;
+pub(crate) use failover::{Failover, is_urgent};
 pub(crate) use keepalive::millis;
 pub(crate) use silence::SilenceTimer;
 pub use state::SessionState;
-pub(crate) use state::{failover_delay, resume_delay};
+pub(crate) use state::resume_delay;
 
 /// A session that is configured but not open yet; [`OpenSession::open`] opens it.
 #[derive(Debug)]
@@ -159,7 +162,10 @@ impl OpenSession {
                 _ => resume_delay(failures, self.ttl, entropy::random_fraction()),
             };
             *last_error = format!("{} has not responded yet", route.address);
-            match attach(&core.topology, &mut router, route, delay, open.clone()).await {
+            let AttemptResult::Completed(()) = router.delay_attempt(&route, delay).await else {
+                continue;
+            };
+            match attach(&core.topology, &mut router, route, PROBE_AFTER, open.clone()).await {
                 AttachResult::Opened(attached) => return Ok(attached),
                 AttachResult::Retry(why) => *last_error = why,
                 AttachResult::Rejected(error) => return Err(error),

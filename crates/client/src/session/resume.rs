@@ -8,9 +8,10 @@ use quorate_host::entropy;
 use quorate_types::{NodeId, Term};
 
 use super::attach::{AttachResult, SessionStream, attach, request};
-use super::state::{failover_delay, resume_delay};
-use crate::call::Router;
-use crate::timers::resume_max;
+use super::failover::Failover;
+use super::state::resume_delay;
+use crate::call::{AttemptResult, Router};
+use crate::timers::PROBE_AFTER;
 use crate::topology::Topology;
 
 /// Why the client stops keeping a session alive.
@@ -40,19 +41,29 @@ pub(super) async fn resume(
 ) -> Result<Box<SessionStream>, SessionEnd> {
     let (session, ttl) = (open.session_id, Duration::from_millis(open.ttl_ms));
     let (mut leader_version, mut failures) = (0, 0_u32);
+    let mut failover = Failover::start(window, ttl, false);
     while let Some(route) = router.next_route().await {
         if route.leader_version != leader_version {
             (leader_version, failures) = (route.leader_version, 0);
         }
         // Spread out the reconnects only after a leader change. The same leader may have seen the connection close,
         // and then ends the session after a short grace period.
-        let delay = if failures == 0 && !window.is_zero() && leader_term(topology) != last_leader {
-            failover_delay(window.min(resume_max(ttl)), entropy::random_fraction())
-        } else {
-            resume_delay(failures, ttl, entropy::random_fraction())
+        let (delay, probe_after) =
+            if failures == 0 && !window.is_zero() && leader_term(topology) != last_leader {
+                let delay = failover.delay(topology);
+                (delay, failover.probe_after(delay))
+            } else {
+                (
+                    resume_delay(failures, ttl, entropy::random_fraction()),
+                    PROBE_AFTER,
+                )
+            };
+        let AttemptResult::Completed(()) = router.delay_attempt(&route, delay).await else {
+            continue;
         };
+        failover.on_attempt();
         failures = failures.saturating_add(1);
-        match attach(topology, router, route, delay, open.clone()).await {
+        match attach(topology, router, route, probe_after, open.clone()).await {
             AttachResult::Opened(stream) if is_same_session(&open, &stream.opened) => return Ok(stream),
             AttachResult::Opened(other) => {
                 // The cluster opened a new session instead of resuming this one, so close the new one.

@@ -154,7 +154,7 @@ fn clamp_ttl(ttl: Duration) -> Duration {
 /// The delay before resuming at a new leader, where all workers reconnect at once. It is random, up to
 /// `within`; the cluster extends each TTL by that much. The delay has a minimum, so that the new leader
 /// serves other requests first. `fraction` in `[0, 1)` is the jitter.
-pub(crate) fn failover_delay(within: Duration, fraction: f64) -> Duration {
+pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {
     let within = within.min(FAILOVER_DELAY_MAX);
     let earliest = (within / 2).min(Duration::from_millis(SESSION_RESUME_DELAY_MS_MAX));
     earliest + (within - earliest).mul_f64(fraction)

@@ -30,6 +30,8 @@ const FORWARDS_HEADER: &str = "quorate-forwards";
 const OPERATOR_PORT_HEADER: &str = "quorate-operator-port";
 /// Why a connection is left whose streams may continue.
 pub(super) const RETIRED: &str = "takes no new requests on its connection";
+/// Why a connection ends whose replica is about to stop.
+pub(super) const STOPPING: &str = "closed the topology stream";
 
 /// A connection on which a replica has sent its first report.
 pub(super) struct Connection {
@@ -110,7 +112,7 @@ impl Connection {
             if headers.contains_key(OPERATOR_PORT_HEADER) {
                 topology.on_operator_port();
             }
-            let first_report = ReplicaReport::from_proto(first_report.ok_or("closed the topology stream")?);
+            let first_report = ReplicaReport::from_proto(first_report.ok_or(STOPPING)?);
             let id_at_replica = headers.get(CONNECTION_ID_HEADER);
             Ok(Self {
                 link: Link {
@@ -154,7 +156,7 @@ impl Connection {
                 };
                 match report {
                     Some(Ok(Some(report))) => topology.on_report(&link, ReplicaReport::from_proto(report)),
-                    Some(Ok(None)) => return "closed the topology stream".to_owned(),
+                    Some(Ok(None)) => return STOPPING.to_owned(),
                     Some(Err(status)) => return read_error.explain(describe_status(&status)),
                     None => return format!("sent nothing for {REPORT_TIMEOUT:?}"),
                 }

@@ -1,9 +1,10 @@
-//! Asks another replica for the leader while a response from the leader is late.
+//! Asks another replica for the leader while a response from the leader is late, or a session is urgent.
 //!
 //! The kernel closes the connections of a dead process one by one, which takes tens of milliseconds if there
 //! are thousands. The probe finds the new leader before this client's connection closes. One probe serves all
 //! requests of a client, over an existing connection.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_api::v1;
@@ -12,12 +13,11 @@ use tokio::time::{sleep, timeout};
 
 use super::report::{Leader, ReplicaReport};
 use super::state::{Route, Topology, wait_until_closed};
+use crate::timers::REPORT_TIMEOUT;
 
 /// A response that takes longer is late. An election takes longer than this, so the probe starts during the
 /// election. Where most responses are this slow, the cost is one more open stream.
 pub(crate) const LATE_THRESHOLD: Duration = Duration::from_millis(3);
-/// A probe continues until no response has been late for this long, because late responses come in groups.
-const PROBE_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_AFTER_STREAM_END: Duration = Duration::from_millis(50);
 
 impl Topology {
@@ -26,24 +26,30 @@ impl Topology {
         match timeout(LATE_THRESHOLD, &mut response).await {
             Ok(response) => response,
             Err(_) => {
-                self.report_late_response();
+                self.hurry();
                 self.report_if_overdue(response).await
             }
         }
     }
 
-    pub(crate) fn report_late_response(&self) {
-        self.late_response.notify_one();
+    /// Starts a probe, or prolongs it by [`REPORT_TIMEOUT`], because late responses come in groups.
+    pub(crate) fn hurry(&self) {
+        self.hurry_wanted.notify_one();
     }
 
-    /// Probes whenever a response is late, until the topology is closed.
+    pub(crate) fn is_hurried(&self) -> bool {
+        self.is_hurried.load(Ordering::Relaxed)
+    }
+
+    /// Probes after each call of [`Self::hurry`], until the topology is closed.
     pub(crate) async fn probe_leader(&self) {
         let mut views = self.watch_view();
         let probing = async {
             loop {
-                self.late_response.notified().await;
-                let late = || self.late_response.notified();
-                let idle = async { while timeout(PROBE_IDLE_TIMEOUT, late()).await.is_ok() {} };
+                self.hurry_wanted.notified().await;
+                self.is_hurried.store(true, Ordering::Relaxed);
+                let late = || self.hurry_wanted.notified();
+                let idle = async { while timeout(REPORT_TIMEOUT, late()).await.is_ok() {} };
                 tokio::pin!(idle);
                 while let Some(other) = self.random_non_leader() {
                     tokio::select! {
@@ -57,6 +63,7 @@ impl Topology {
                         () = &mut idle => break,
                     }
                 }
+                self.is_hurried.store(false, Ordering::Relaxed);
             }
         };
         tokio::select! {

@@ -16,7 +16,7 @@ impl Topology {
         self.report_if_overdue_after(PROBE_AFTER, response).await
     }
 
-    pub(super) async fn report_if_overdue_after<T>(
+    pub(crate) async fn report_if_overdue_after<T>(
         &self,
         limit: Duration,
         response: impl Future<Output = T>,

@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep};
 
 use super::backoff::Backoff;
 use super::breaker::Breaker;
-use super::connection::{Connection, RETIRED};
+use super::connection::{Connection, RETIRED, STOPPING};
 use super::rotation::network_after;
 use super::state::Topology;
 use crate::deadline::lenient_timeout;
-use crate::timers::REDIAL_HIDDEN_FACTOR;
+use crate::timers::{REDIAL_HIDDEN_FACTOR, REDIAL_MAX, jittered};
 
 /// An address that has failed for this long is logged as a warning, once. A restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -42,11 +42,17 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
     // Holds the socket of a connection that has timed out, until the next one works.
     let mut last_breaker = None;
     let mut warn_at = Some(Instant::now() + WARN_AFTER);
+    // A replica that stops in good order is usually back soon, and may be the next leader.
+    let (mut has_broken, mut seems_dead) = (false, false);
     loop {
         let (network, limit) = (network_after(failures, &network), backoff.response_timeout());
         let next_attempt = async {
             if let Some(delay) = delay {
-                wait_to_redial(delay, &mut urgent_redials).await;
+                let is_urgent = wait_to_redial(delay, &mut urgent_redials).await;
+                if seems_dead && !is_urgent && topology.views.borrow().leader_route.is_some() {
+                    let rest = jittered(REDIAL_MAX, entropy::random_fraction()).saturating_sub(delay);
+                    wait_to_redial(rest, &mut urgent_redials).await;
+                }
             }
             connect(&topology, network, &address, limit).await
         };
@@ -67,6 +73,7 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
                 let began = Instant::now();
                 let why = connection.watch(&topology).await;
                 (lifetime, warn_at) = (began.elapsed(), Some(Instant::now() + WARN_AFTER));
+                has_broken = why != STOPPING && why != RETIRED;
                 why
             }
             Err(Failure::Ended(why)) => why,
@@ -84,6 +91,7 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         let is_retired = why == RETIRED;
         topology.on_connection_lost(&address, why);
         let is_disconnected = topology.is_disconnected();
+        seems_dead = has_broken && lifetime.is_zero() && !is_disconnected;
         failures = if is_disconnected { failures + 1 } else { 0 };
         // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
@@ -98,14 +106,15 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
     }
 }
 
-async fn wait_to_redial(delay: Duration, urgent_redials: &mut watch::Receiver<u64>) {
+/// Returns whether the redial has become urgent.
+async fn wait_to_redial(delay: Duration, urgent_redials: &mut watch::Receiver<u64>) -> bool {
     tokio::select! {
         biased;
-        changed = urgent_redials.changed() => match changed {
-            Ok(()) => sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await,
-            Err(_) => sleep(delay).await,
-        },
-        () = sleep(delay) => {}
+        Ok(()) = urgent_redials.changed() => {
+            sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await;
+            true
+        }
+        () = sleep(delay) => false,
     }
 }
 

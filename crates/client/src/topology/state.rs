@@ -86,7 +86,9 @@ pub(crate) struct Topology {
     pub(super) addresses_to_dial: watch::Sender<BTreeSet<String>>,
     /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
     urgent_redials: watch::Sender<u64>,
-    pub(super) late_response: Notify,
+    /// Signalled while something waits for the leader. The client is then hurried for a while.
+    pub(super) hurry_wanted: Notify,
+    pub(super) is_hurried: AtomicBool,
     pub(super) overdue_response: Notify,
     /// Set by the first candidate for a role. A role leaves no time for the waits that spare a slow leader.
     has_candidate: AtomicBool,
@@ -121,7 +123,8 @@ impl Topology {
             latest_leader: watch::Sender::new(None),
             urgent_redials: watch::Sender::new(0),
             overdue_response: Notify::new(),
-            late_response: Notify::new(),
+            hurry_wanted: Notify::new(),
+            is_hurried: AtomicBool::new(false),
             has_candidate: AtomicBool::new(false),
             replicas_report_ips: AtomicBool::new(false),
             login: login.map(Arc::new),
@@ -150,6 +153,11 @@ impl Topology {
 
     pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<Leader>> {
         self.leaders.subscribe()
+    }
+
+    /// Whether the client knows a leader that is not suspect.
+    pub(crate) fn knows_leader(&self) -> bool {
+        self.leaders.borrow().is_some()
     }
 
     pub(crate) fn members(&self) -> Vec<v1::MemberInfo> {

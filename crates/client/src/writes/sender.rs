@@ -197,7 +197,7 @@ impl WriteSender {
         match late_at {
             Some(late_at) if late_at > now => late_at,
             _ => {
-                self.core.topology.report_late_response();
+                self.core.topology.hurry();
                 if late_at.is_some_and(|late_at| late_at + PROBE_AFTER <= now) {
                     self.core.topology.report_overdue();
                 }

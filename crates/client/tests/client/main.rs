@@ -13,6 +13,7 @@ mod chaos;
 #[path = "../../../../tests/simulation/clock.rs"]
 mod clock;
 mod cluster;
+mod fleet;
 mod former_names;
 mod leader;
 mod model;

@@ -28,6 +28,8 @@ pub(crate) struct Model {
     /// How often the number of open session streams fell to zero.
     pub(crate) times_without_stream: u32,
     pub(crate) streams_opened: u32,
+    pub(crate) resume_within_ms: u64,
+    pub(crate) probes: u32,
     /// Whether the replicas announce that they relay and forward. They only respond to probes.
     pub(crate) offers_paths: bool,
     pub(crate) holds_forwarded_calls: tokio::sync::watch::Sender<bool>,

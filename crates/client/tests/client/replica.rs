@@ -243,6 +243,7 @@ impl v1::paths_server::Paths for Replica {
         &self,
         request: Request<v1::ProbePathRequest>,
     ) -> Result<Response<v1::ProbePathResponse>, Status> {
+        self.model().probes += 1;
         self.hold_if_forwarded(request.metadata()).await;
         Ok(Response::new(v1::ProbePathResponse::default()))
     }
@@ -355,12 +356,12 @@ impl v1::sessions_server::Sessions for Replica {
                     epoch,
                     ttl_ms: open.ttl_ms,
                     resumed,
-                    resume_within_ms: 0,
+                    resume_within_ms: model.resume_within_ms,
                 })
             })
             .await?
             .into_inner();
-        let (id, ttl_ms) = (opened.session_id, opened.ttl_ms);
+        let (id, ttl_ms, resume_within_ms) = (opened.session_id, opened.ttl_ms, opened.resume_within_ms);
         let respond = |kind| Ok(v1::AttachResponse { kind: Some(kind) });
         let closed = |why: v1::session_closed::Why, leader| {
             ResponseKind::Closed(v1::SessionClosed {
@@ -387,7 +388,7 @@ impl v1::sessions_server::Sessions for Replica {
                 })) => {
                     (!*replica.drops_keepalives.borrow()).then_some(ResponseKind::KeptAlive(v1::KeptAlive {
                         ttl_ms,
-                        resume_within_ms: 0,
+                        resume_within_ms,
                     }))
                 }
                 Input::Request(Ok(v1::AttachRequest {

@@ -131,11 +131,13 @@ async fn a_client_that_did_not_run_waits_again_before_it_dials() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_killed_leader_is_dialled_at_most_four_times_in_six_seconds() {
+async fn a_killed_leader_is_dialled_once_and_then_left_alone_for_seconds() {
     let (cluster, _client, _session) = start(3).await;
     cluster.kill(1);
     sleep(SECOND / 3).await;
     cluster.elect(2, 2);
-    sleep(6 * SECOND).await;
-    assert!(matches!(dials(&cluster), [4 | 5, 1, 1]), "{:?}", dials(&cluster));
+    sleep(2 * SECOND).await;
+    assert_eq!(dials(&cluster), [2, 1, 1]);
+    sleep(4 * SECOND).await;
+    assert!(matches!(dials(&cluster), [3 | 4, 1, 1]), "{:?}", dials(&cluster));
 }

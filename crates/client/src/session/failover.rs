@@ -1,0 +1,66 @@
+//! Decides when a session resumes at a new leader: "After a leader change" in docs/internals/client-protocol.md.
+
+use std::time::Duration;
+
+use quorate_host::entropy;
+use tokio::time::Instant;
+
+use super::state::failover_delay;
+use crate::timers::{PROBE_AFTER, SILENCE, keepalive, resume_max};
+use crate::topology::Topology;
+
+/// Whether a session has no time to wait until the replicas have notified all their clients of a new leader.
+pub(crate) fn is_urgent(ttl: Duration, is_strict: bool) -> bool {
+    is_strict || keepalive(ttl) < SILENCE
+}
+
+/// Lasts from the end of a session's stream until the next one is open.
+pub(crate) struct Failover {
+    window: Duration,
+    is_urgent: bool,
+    /// `None` after the first attempt, whose redirect would bypass the replicas' stagger.
+    waiting_since: Option<Instant>,
+}
+
+impl Failover {
+    pub(crate) fn start(resume_within: Duration, ttl: Duration, is_strict: bool) -> Self {
+        Self {
+            // A pause would use up a strict worker's deadline.
+            window: match is_strict {
+                true => Duration::ZERO,
+                false => resume_within.min(resume_max(ttl)),
+            },
+            is_urgent: is_urgent(ttl, is_strict),
+            waiting_since: Some(Instant::now()),
+        }
+    }
+
+    /// The delay before the first attempt at a new leader, or at another replica while no leader is known.
+    pub(crate) fn delay(&self, topology: &Topology) -> Duration {
+        let pause = failover_delay(self.window, entropy::random_fraction());
+        let Some(since) = self.waiting_since.filter(|_| !self.is_urgent) else {
+            return pause;
+        };
+        if !topology.knows_leader() {
+            // The replicas notify their clients within this time, and the notification ends the delay.
+            self.window.max(SILENCE).saturating_sub(since.elapsed())
+        } else if topology.is_hurried() {
+            pause
+        } else {
+            pause.saturating_sub(since.elapsed())
+        }
+    }
+
+    pub(crate) fn on_attempt(&mut self) {
+        self.waiting_since = None;
+    }
+
+    /// When the response to an `open` that has followed `delay` is late. Probes would slow down a leader that is
+    /// still resuming the other sessions.
+    pub(crate) fn probe_after(&self, delay: Duration) -> Duration {
+        match self.is_urgent {
+            true => PROBE_AFTER,
+            false => PROBE_AFTER + self.window.saturating_sub(delay),
+        }
+    }
+}
