@@ -3,10 +3,7 @@ package quorate
 import (
 	"crypto/tls"
 	"errors"
-	"fmt"
-	"net"
 	"os"
-	"strconv"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -14,7 +11,8 @@ import (
 
 // Config describes how to reach a cluster.
 type Config struct {
-	// Seeds are the addresses of some replicas, as HOST or HOST:PORT. The connection finds the others.
+	// Seeds are the addresses of some replicas, as HOST, HOST:PORT, a URL, or a list of them as in QUORATE_SEEDS.
+	// The connection finds the others.
 	Seeds []string
 	// TLS is nil for plain TCP. Its RootCAs cannot change; [NewConnFromEnv] follows a CA file instead.
 	TLS *tls.Config
@@ -37,7 +35,7 @@ func NewConnFromEnv(config Config) (*Conn, error) {
 		if seeds == "" {
 			return nil, errors.New("set QUORATE_SEEDS to the addresses of the replicas, separated by commas")
 		}
-		config.Seeds = strings.Split(seeds, ",")
+		config.Seeds = []string{seeds}
 	}
 	if config.User+config.Password+config.PasswordFile == "" {
 		config.User, config.Password, _ = strings.Cut(os.Getenv("QUORATE_USER"), ":")
@@ -52,26 +50,6 @@ func NewConnFromEnv(config Config) (*Conn, error) {
 		return nil, err
 	}
 	return newConn(config, reloadingCredentials{transport, files})
-}
-
-// addresses returns the seeds as HOST:PORT.
-func (c Config) addresses() ([]string, error) {
-	if len(c.Seeds) == 0 {
-		return nil, errors.New("no seed is given")
-	}
-	var addresses []string
-	for _, seed := range c.Seeds {
-		address := strings.TrimSpace(seed)
-		if !strings.Contains(address, ":") || strings.HasSuffix(address, "]") {
-			address += ":2379"
-		}
-		host, port, _ := net.SplitHostPort(address)
-		if _, err := strconv.ParseUint(port, 10, 16); err != nil || host == "" {
-			return nil, fmt.Errorf("the seed %q is not HOST or HOST:PORT", seed)
-		}
-		addresses = append(addresses, address)
-	}
-	return addresses, nil
 }
 
 // password returns the current password, which is empty without a user.

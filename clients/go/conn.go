@@ -46,7 +46,7 @@ func NewConn(config Config) (*Conn, error) {
 }
 
 func newConn(config Config, transport credentials.TransportCredentials) (*Conn, error) {
-	seeds, err := config.addresses()
+	seeds, err := parseSeeds(config.Seeds, transport.Info().SecurityProtocol == "tls")
 	if err != nil {
 		return nil, err
 	}
@@ -94,6 +94,8 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, response any,
 			}
 		}()
 	}
+	c.topology.beginWait()
+	defer c.topology.endWait()
 	call := call{conn: c, ctx: ctx, repeatable: repeatable}
 	defer func() {
 		if err != nil && !call.resendUntil.IsZero() {

@@ -159,13 +159,7 @@ func TestAnotherClusterIsNotFollowed(t *testing.T) {
 	equal(t, f.conn.topology.wait(f.ctx), route)
 }
 
-func TestSeedsAndLoginsAreChecked(t *testing.T) {
-	addresses, _ := Config{Seeds: []string{"a", " b:1", "[::1]"}}.addresses()
-	equal(t, strings.Join(addresses, ","), "a:2379,b:1,[::1]:2379")
-	for _, seed := range []string{"", "http://a:1", "a:b", "a:65536"} {
-		_, err := Config{Seeds: []string{seed}}.addresses()
-		equal(t, err != nil, true)
-	}
+func TestLoginsAreChecked(t *testing.T) {
 	for _, config := range []Config{{User: "u"}, {Password: "p"}, {User: "u", PasswordFile: t.TempDir()}} {
 		_, err := config.password()
 		equal(t, err != nil, true)

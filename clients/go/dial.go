@@ -26,6 +26,8 @@ const (
 	lookupTimeout = time.Second
 )
 
+const watchTopologyMethod = "/quorate.v1.Cluster/WatchTopology"
+
 var errNoResponse = errors.New("no response")
 
 // A path leads to the replica at an address, or through it to the leader.
@@ -68,6 +70,8 @@ type connection struct {
 	reportedAt, heardAt instant
 	// The leader of the last report, or 0.
 	reportedLeader atomic.Uint64
+	// The context of the last hurried topology stream, or nil. The topology's lock guards it.
+	hurriedStream context.Context
 }
 
 func (c *connection) close() {
@@ -156,11 +160,11 @@ func (d *dialer) newClient(ctx context.Context) (*grpc.ClientConn, error) {
 
 func (c *connection) openWatch(ctx context.Context) (err error) {
 	ctx, c.stopReports = context.WithCancel(metadata.AppendToOutgoingContext(ctx, "quorate-process", processID))
-	c.reports, err = c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/quorate.v1.Cluster/WatchTopology")
+	c.reports, err = c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, watchTopologyMethod)
 	if err != nil {
 		return err
 	}
-	if err := c.reports.SendMsg(&wire.WatchTopologyRequest{Hurried: true}); err != nil {
+	if err := c.reports.SendMsg(&wire.WatchTopologyRequest{}); err != nil {
 		return err
 	}
 	if err := c.readReport(c.firstReport); err != nil {

@@ -36,8 +36,10 @@ type fake struct {
 	// While this is set, the probes for the leader are counted and get no response.
 	isLeaderSlow atomic.Bool
 	heldProbes   atomic.Int32
-	// The topology streams so far: one for each connection.
-	watches atomic.Int32
+	// The ordinary topology streams so far: one for each connection. Then the hurried ones that are open.
+	watches, hurriedWatches atomic.Int32
+	// Whether only hurried streams name a new leader.
+	staggersForever bool
 
 	mu      sync.Mutex
 	leader  *wire.LeaderHint
@@ -89,11 +91,22 @@ func (f *fake) elect(node, term uint64) {
 func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 	result := make(chan error, 1)
 	call := arrival{stream, node, result}
+	method, _ := grpc.MethodFromServerStream(stream)
+	var watch wire.WatchTopologyRequest
+	if method == watchTopologyMethod {
+		if err := stream.RecvMsg(&watch); err != nil {
+			return err
+		}
+		if watch.Hurried {
+			f.hurriedWatches.Add(1)
+			defer f.hurriedWatches.Add(-1)
+		}
+	}
 	for isFirst := true; ; isFirst = false {
 		var elected chan struct{}
-		if method, _ := grpc.MethodFromServerStream(stream); method == "/quorate.v1.Cluster/WatchTopology" {
+		if method == watchTopologyMethod {
 			f.mu.Lock()
-			if isFirst {
+			if isFirst && !watch.Hurried {
 				f.watches.Add(1)
 			}
 			if f.forwards {
@@ -103,7 +116,9 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 				stream.SetHeader(metadata.Pairs("quorate-connection-id", "7"))
 			}
 			stream.SendMsg(&wire.Topology{ClusterId: []byte("fake"), NodeId: node, Leader: f.leader, Members: f.members})
-			elected = f.elected
+			if watch.Hurried || !f.staggersForever {
+				elected = f.elected
+			}
 			f.mu.Unlock()
 		} else if method == "/quorate.v1.Paths/Probe" && f.isLeaderSlow.Load() && call.header("quorate-forward") != "" {
 			f.heldProbes.Add(1)

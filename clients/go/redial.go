@@ -2,6 +2,7 @@ package quorate
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"slices"
 	"time"
@@ -39,7 +40,8 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 				warned = true
 			}
 		}
-		if held.isReporting() {
+		hasFailed := !held.isReporting()
+		if !hasFailed {
 			began := time.Now()
 			held.waitForSilence()
 			failingSince, warned = time.Now(), false
@@ -55,7 +57,11 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 		if held == nil && !t.hadDirectPath.Load() && !slices.Contains(t.seeds, address) {
 			pause *= redialHidden / redialMax
 		}
-		sleep(ctx, pause, r.redial)
+		isUrgent := sleep(ctx, pause, r.redial)
+		// A client that has its leader leaves a dead replica alone.
+		if route, _ := t.currentRoute(); route != nil && !isUrgent && hasFailed && responding != nil && held.hasBroken() {
+			sleep(ctx, jitter(redialMax)-pause, r.redial)
+		}
 	}
 }
 
@@ -75,21 +81,30 @@ type watcher struct {
 	conn *connection
 	// Ends after the topology has dropped the connection.
 	ctx context.Context
+	// Why the reports have ended. Set before ctx ends.
+	err error
 }
 
 func (t *topology) startWatcher(conn *connection, r *replica) *watcher {
 	ctx, cancel := context.WithCancel(context.Background())
+	w := &watcher{conn: conn, ctx: ctx}
 	spawn(&t.watchers, func() {
+		w.err = t.watch(conn, r)
 		// The route must end before the connection closes, so that its calls fail as they do in a failover.
-		t.lose(r, t.watch(conn, r))
+		t.lose(r, w.err)
 		cancel()
 		conn.close()
 	})
-	return &watcher{conn, ctx}
+	return w
 }
 
 func (w *watcher) isReporting() bool {
 	return w != nil && w.ctx.Err() == nil && w.conn.isReporting()
+}
+
+// hasBroken is false for a replica that has stopped in good order. That is usually back soon, and may be the next leader.
+func (w *watcher) hasBroken() bool {
+	return w != nil && (w.ctx.Err() == nil || w.err != io.EOF)
 }
 
 func (w *watcher) waitForSilence() {

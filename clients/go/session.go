@@ -13,7 +13,11 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-const warningInterval = 5 * time.Second
+const (
+	warningInterval = 5 * time.Second
+	// A new leader serves other requests first: for this long, or for half of the window for resumes.
+	headStart = 50 * time.Millisecond
+)
 
 // processID lets a drain outlast a session, and lets a new leader see that a missing worker has ended.
 var processID = strconv.FormatUint(rand.Uint64(), 10)
@@ -65,16 +69,22 @@ func (a *attachment) isRunning() bool {
 // keep returns nil when the session or the context has ended.
 func (s *session) keep(ctx context.Context) error {
 	s.warning = time.NewTicker(warningInterval)
-	go s.warn(ctx)
+	if s.isUrgent() {
+		s.conn.topology.beginWait()
+		defer s.conn.topology.endWait()
+	}
 	ended := make(chan error, 1)
 	var older, newest *attachment
 	defer func() {
 		newest.stop()
 		older.stop()
 	}()
+	newest = s.startAttachment(ctx, older, ended)
 	for {
-		newest = s.startAttachment(ctx, older, ended)
 		select {
+		case <-s.warning.C:
+			s.Logger.Warn("no leader renews the session", "error", s.lastError.Load(), "replicas", s.conn.topology.describe())
+			continue
 		case <-newest.silent:
 		case err := <-ended:
 			return err
@@ -89,6 +99,7 @@ func (s *session) keep(ctx context.Context) error {
 			older = newest
 			older.isReplaced.Store(true)
 		}
+		newest = s.startAttachment(ctx, older, ended)
 	}
 }
 
@@ -111,19 +122,20 @@ func (s *session) startAttachment(ctx context.Context, older *attachment, ended 
 // attach runs an attachment. A final result ends the session.
 func (s *session) attach(ctx context.Context, own, older *attachment) (isFinal bool, _ error) {
 	call := call{conn: s.conn, ctx: ctx, delayMax: min(reopenMax, s.TTL/keepaliveDivisor)}
+	streamEndedAt := time.Now()
 	for !own.isReplaced.Load() {
 		attempt, err := call.begin()
 		if err != nil {
 			return ctx.Err() == nil, err
 		}
-		// Workers spread their reconnects, unless that uses up a deadline.
-		if node := attempt.route.node; s.leader.Swap(node) != node && !s.Strict {
-			within := time.Duration(s.resumeWithinMs.Load()) * time.Millisecond
-			sleep(attempt.ctx, jitter(min(within, s.TTL/resumeMaxDivisor)), nil)
-		}
 		stream := &sessionStream{session: s, route: attempt.route}
+		if node := attempt.route.node; s.leader.Swap(node) != node {
+			stream.busyFor = s.pause(attempt.ctx, streamEndedAt)
+		}
 		err = stream.run(attempt.ctx, own, older)
 		attempt.cancel()
+		streamEndedAt = time.Now()
+		call.followRedirect(stream.trailer)
 		if stream.isOpen && time.Since(attempt.began) > redial {
 			call.delay = 0
 		}
@@ -142,6 +154,29 @@ func (s *session) attach(ctx context.Context, own, older *attachment) (isFinal b
 	return false, nil
 }
 
+// isUrgent is true if the session has no time to wait until the replicas have notified all their clients of a new leader.
+func (s *session) isUrgent() bool {
+	return s.Strict || s.TTL/keepaliveDivisor < silence
+}
+
+// pause spreads the resumes at a new leader. It returns how long that leader may then still be busy with the others.
+func (s *session) pause(ctx context.Context, streamEndedAt time.Time) time.Duration {
+	// A pause would use up the deadline.
+	if s.Strict {
+		return 0
+	}
+	window := min(time.Duration(s.resumeWithinMs.Load())*time.Millisecond, s.TTL/resumeMaxDivisor)
+	earliest := min(window/2, headStart)
+	pause := earliest + rand.N(window-earliest+1)
+	if !s.conn.topology.isHurried() {
+		pause = max(pause-time.Since(streamEndedAt), 0)
+	}
+	if sleep(ctx, pause, nil); s.isUrgent() {
+		return 0
+	}
+	return window - pause
+}
+
 // silenceLimit is how long a stream may be silent while a response is due.
 func (s *session) silenceLimit() time.Duration {
 	limit := s.TTL / streamSilenceDivisor
@@ -153,15 +188,4 @@ func (s *session) silenceLimit() time.Duration {
 		return jitter(min(limit<<min(replacements, 2), s.TTL))
 	}
 	return limit
-}
-
-func (s *session) warn(ctx context.Context) {
-	for {
-		select {
-		case <-s.warning.C:
-			s.Logger.Warn("no leader renews the session", "error", s.lastError.Load(), "replicas", s.conn.topology.describe())
-		case <-ctx.Done():
-			return
-		}
-	}
 }

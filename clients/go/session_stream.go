@@ -11,13 +11,15 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-// The keepalives that may await their responses.
-const keepalivesMax = 1024
+// The keepalives that may await their responses: those of ten TTLs.
+const keepalivesMax = 64
 
 // A sessionStream is one call of JoinPool.
 type sessionStream struct {
 	*session
 	route *route
+	// The extra time for the response to open. Probes would slow down a leader that is still resuming other sessions.
+	busyFor time.Duration
 	// The send time of each open or keep_alive that awaits its response.
 	pending chan time.Time
 	// Runs while a response is due.
@@ -25,6 +27,8 @@ type sessionStream struct {
 	// The last message, or when a response became due after that.
 	quietSince instant
 	isOpen     bool
+	// Set when the stream has failed.
+	trailer metadata.MD
 }
 
 // run returns nil if the session has ended. It stops the older attachment once the stream is open.
@@ -42,6 +46,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 	})
 	defer s.overdue.Stop()
 	s.expectRenewal()
+	s.overdue.Reset(probeAfter + s.busyFor)
 	spawn(&tasks, func() {
 		if s.waitUntilLost(ctx, late) {
 			notify(own.silent)
@@ -56,6 +61,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 	for {
 		response := &wire.JoinPoolResponse{}
 		if err := stream.RecvMsg(response); err != nil {
+			s.trailer = stream.Trailer()
 			return err
 		}
 		s.route.link.heardAt.setNow()
@@ -64,6 +70,8 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 		switch why := response.Closed.GetWhy(); {
 		case why == wire.SessionClosed_WHY_CLOSED || why == wire.SessionClosed_WHY_FENCED:
 			return nil
+		case response.Closed != nil:
+			s.conn.topology.redirect(response.Closed.Leader)
 		case response.Opened != nil:
 			// From here on, the older stream must neither take a report nor obey an order.
 			older.stop()

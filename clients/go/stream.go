@@ -3,6 +3,7 @@ package quorate
 import (
 	"context"
 	"io"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -30,6 +31,8 @@ type stream struct {
 	attempt *attempt
 	// Runs until the first response.
 	overdue *time.Timer
+	// Ends the attempt's wait for its first response. It may be called more than once.
+	endWait func()
 	desc    *grpc.StreamDesc
 	method  string
 	options []grpc.CallOption
@@ -39,6 +42,9 @@ type stream struct {
 }
 
 func (s *stream) open() error {
+	topology := s.call.conn.topology
+	topology.beginWait()
+	defer topology.endWait()
 	for {
 		attempt, err := s.call.begin()
 		if err != nil {
@@ -46,9 +52,11 @@ func (s *stream) open() error {
 		}
 		opened, err := attempt.route.conn.NewStream(attempt.ctx, s.desc, s.method, s.options...)
 		if err == nil {
+			topology.beginWait()
+			endWait := sync.OnceFunc(topology.endWait)
 			// The caller may cancel the stream without reading its end.
-			context.AfterFunc(attempt.ctx, attempt.cancel)
-			s.ClientStream, s.attempt, s.overdue = opened, attempt, attempt.route.expectResponse()
+			context.AfterFunc(attempt.ctx, func() { attempt.cancel(); endWait() })
+			s.ClientStream, s.attempt, s.overdue, s.endWait = opened, attempt, attempt.route.expectResponse(), endWait
 			return nil
 		}
 		attempt.cancel()
@@ -76,6 +84,7 @@ func (s *stream) RecvMsg(response any) error {
 	for s.err == nil {
 		err := s.ClientStream.RecvMsg(response)
 		s.overdue.Stop()
+		s.endWait()
 		if err != nil {
 			s.err = s.resend(err)
 			continue

@@ -74,6 +74,7 @@ type topology struct {
 	staysAtSeeds bool
 	// Signals a new connection to a replica.
 	connected chan struct{}
+	hurry     hurry
 }
 
 func newTopology(seeds []string, transport credentials.TransportCredentials, options []grpc.DialOption) *topology {
@@ -325,6 +326,7 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 		}
 	}
 	t.reroute()
+	t.updateHurry()
 	return nil
 }
 

@@ -8,13 +8,15 @@ import (
 	"time"
 )
 
-// sleep returns early if the context ends or wake is ready.
-func sleep(ctx context.Context, delay time.Duration, wake <-chan struct{}) {
+// sleep returns early if the context ends or wake is ready, and reports whether it did.
+func sleep(ctx context.Context, delay time.Duration, wake <-chan struct{}) (isEarly bool) {
 	select {
 	case <-time.After(delay):
+		return false
 	case <-wake:
 	case <-ctx.Done():
 	}
+	return true
 }
 
 // sleepPatiently is the sleep of a timeout that blames a replica.
