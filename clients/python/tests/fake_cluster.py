@@ -5,7 +5,7 @@ from functools import partial
 
 import grpc
 from grpc import StatusCode as Code
-from quorate.v1.cluster_pb2 import MemberInfo, Topology
+from quorate.v1.cluster_pb2 import MemberInfo, Topology, WatchTopologyRequest
 from quorate.v1.error_pb2 import LeaderHint
 
 from quorate_worker import LeaderChannel
@@ -51,8 +51,10 @@ class Fake:
         self.addresses = {n: f"127.0.0.1:{s.add_insecure_port('127.0.0.1:0')}" for n, s in self.servers.items()}
         # Those of a topology stream.
         self.headers = ()
-        # The topology streams so far: one for each connection.
-        self.watches = 0
+        # The ordinary topology streams so far: one for each connection. Then the hurried ones that are open.
+        self.watches = self.hurried_watches = 0
+        # Whether only hurried streams name a new leader.
+        self.staggers_forever = False
         # While this is set, the probes for the leader are counted and get no response.
         self.is_leader_slow, self.held_probes = False, 0
         self.elect(1, 1)
@@ -68,14 +70,24 @@ class Fake:
             await asyncio.Future()
         return b""
 
-    async def watch(self, node, _, context):
-        self.watches += 1
+    async def watch(self, node, request, context):
+        is_hurried = WatchTopologyRequest.FromString(request).hurried
+        self.watches += not is_hurried
+        self.hurried_watches += is_hurried
+        try:
+            await self.report(node, context, is_hurried)
+        finally:
+            self.hurried_watches -= is_hurried
+
+    async def report(self, node, context, is_hurried):
         members = [MemberInfo(client_address=address) for address in self.addresses.values()]
         await context.send_initial_metadata(self.headers)
         while elected := self.elected:
             report = Topology(cluster_id=self.cluster_id, node_id=node, leader=self.leader, members=members)
             await context.write(report.SerializeToString())
             await elected.wait()
+            if self.staggers_forever and not is_hurried:
+                await asyncio.Future()
 
     async def serve(self, node, request, context):
         self.arrivals.put_nowait(arrival := Arrival(node, request, context))

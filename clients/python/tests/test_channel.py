@@ -10,7 +10,6 @@ from grpc import StatusCode as Code
 from quorate_login.login_pb2 import AuthenticateResponse
 
 from quorate_worker import Login, attempts
-from quorate_worker.config import parse_seeds
 
 OWN = "/jobs.Jobs/Submit"
 
@@ -156,11 +155,7 @@ async def test_a_connection_closes_while_a_task_reads_a_stream(fake, channel):
     assert await reading == b"first"
 
 
-def test_seeds_and_logins_are_checked():
-    assert parse_seeds("a, b:1,[::1]") == ["a:2379", "b:1", "[::1]:2379"]
-    for seeds in ("", "a,", "http://a:1", "a:b", "a:65536"):
-        with pytest.raises(ValueError, match="seed"):
-            parse_seeds(seeds)
+def test_logins_are_checked():
     with pytest.raises(ValueError, match="password"):
         Login("u")
 

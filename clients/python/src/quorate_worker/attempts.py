@@ -1,6 +1,7 @@
 """Decides whether, when and where a request is resent. See docs/internals/client-protocol.md."""
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
@@ -49,6 +50,15 @@ class Attempts:
 
     async def call(self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
         """Resends a call that was not executed and, if it is repeatable, one whose outcome is unknown."""
+        with self._topology.hurry.waiting():
+            return await self._call(attempt, deadline, repeatable)
+
+    async def repeat(self, attempt: Attempt[Result], is_urgent: bool = True) -> Result:
+        """Runs something that is safe to repeat until it returns or is rejected."""
+        with self._topology.hurry.waiting() if is_urgent else contextlib.nullcontext():
+            return await self._repeat(attempt)
+
+    async def _call(self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
         while True:
             route, headers = await self._begin_before(deadline)
             began = asyncio.get_running_loop().time()
@@ -68,8 +78,7 @@ class Attempts:
                     raise
                 await self._back_off(route, error)
 
-    async def repeat(self, attempt: Attempt[Result]) -> Result:
-        """Runs something that is safe to repeat until it returns or is rejected."""
+    async def _repeat(self, attempt: Attempt[Result]) -> Result:
         while True:
             try:
                 route, headers = await self._begin()

@@ -8,11 +8,12 @@ import grpc
 
 from .attempts import Attempt, Attempts, Headers, Result
 from .call import Accepted, Call, time_until
-from .config import Login, Tls, parse_seeds, read_environment
+from .config import Login, Tls, read_environment
 from .dial import Options
 from .fork import warn_of_forks
 from .login import Token
 from .request_ids import BUILT_IN, HEADER, Slots
+from .seeds import parse_seeds
 from .topology import Route, Topology
 from .writes import Writes
 
@@ -37,7 +38,7 @@ class LeaderChannel(grpc.aio.Channel):
         options: Options = (),
     ) -> None:
         self._token = Token(login) if login else None
-        self._topology = Topology(parse_seeds(seeds), tls, options)
+        self._topology = Topology(parse_seeds(seeds, has_tls=tls is not None), tls, options)
         self._renewing = asyncio.create_task(self._token.keep_fresh(self._topology)) if self._token else None
         self._slots = Slots() if request_ids else None
         self._writes = Writes(self._topology, self._token)
@@ -65,7 +66,8 @@ class LeaderChannel(grpc.aio.Channel):
         await self._topology.close()
 
     async def channel_ready(self) -> None:
-        await self._topology.wait_for_leader()
+        with self._topology.hurry.waiting():
+            await self._topology.wait_for_leader()
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
         if self._topology.closed:
@@ -88,9 +90,9 @@ class LeaderChannel(grpc.aio.Channel):
     def stream_stream(self, method: str, *args: Any, **kwargs: Any) -> Any:
         return self._method(method, lambda to: to.stream_stream(method, *args, **kwargs), streams="requests")
 
-    async def _on_leader(self, attempt: Attempt[Result], session_ttl: float = 0) -> Result:
+    async def _on_leader(self, attempt: Attempt[Result], session_ttl: float = 0, is_urgent: bool = True) -> Result:
         """Runs `attempt` until it returns or is rejected. A new leader cancels it and starts it again."""
-        return await Attempts(self._topology, self._token, session_ttl).repeat(attempt)
+        return await Attempts(self._topology, self._token, session_ttl).repeat(attempt, is_urgent)
 
     def _method(self, method: str, bind: Callable[[grpc.aio.Channel], Any], streams: str = "") -> Callable[..., Call]:
         def invoke(

@@ -1,8 +1,6 @@
 """Seeds, certificates and passwords, given directly or by the variables of the command line."""
 
 import os
-import re
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -54,19 +52,6 @@ def read_pem(path: str | Path) -> bytes:
     if b"-----BEGIN " not in content:
         raise ValueError(f"{path} is not a PEM file")
     return content
-
-
-def parse_seeds(seeds: str | Sequence[str]) -> list[str]:
-    """Returns each seed as HOST:PORT."""
-    if not seeds:
-        raise ValueError("no seed is given")
-    addresses = []
-    for seed in seeds.split(",") if isinstance(seeds, str) else seeds:
-        parts = re.fullmatch(r"(\[.+\]|[^:/\s]+)(?::(\d+))?", seed.strip())
-        if not parts or int(parts[2] or 0) > 65535:
-            raise ValueError(f"the seed {seed!r} is not HOST or HOST:PORT")
-        addresses.append(f"{parts[1]}:{parts[2] or 2379}")
-    return addresses
 
 
 def read_environment() -> tuple[str, Tls | None, Login | None]:

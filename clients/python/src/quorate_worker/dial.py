@@ -25,6 +25,10 @@ Options = Sequence[tuple[str, int | str]]
 FAILURES = (grpc.aio.AioRpcError, OSError, ValueError)
 
 
+class ReplicaStopping(ConnectionError):
+    """The replica has ended its topology stream in good order."""
+
+
 @dataclass(eq=False)
 class Connection:
     channel: grpc.aio.Channel
@@ -121,9 +125,8 @@ class Dialer:
 
 
 async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str]) -> Connection:
-    request = WatchTopologyRequest(hurried=True)
     with if_closed_raise(ConnectionError):
-        reports = ClusterStub(channel).WatchTopology(request, metadata=(of_process(), *metadata))
+        reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(), metadata=(of_process(), *metadata))
         first_report = await _read_report(reports)
         headers = await reports.initial_metadata()
     connection_id = int(headers.get("quorate-connection-id") or 0)
@@ -136,5 +139,5 @@ async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str]) -> C
 async def _read_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:
     report = await reports.read()
     if not isinstance(report, Topology):
-        raise ConnectionError("closed the stream")
+        raise ReplicaStopping("closed the stream")
     return report

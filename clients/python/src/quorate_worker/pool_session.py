@@ -16,10 +16,11 @@ from .attempts import FINAL_CODES, Headers
 from .channel import LeaderChannel
 from .copies import CopyTable
 from .errors import reason_of
+from .failover import Failover
 from .headers import of_process
 from .renewals import Renewals
 from .runs import ItemHandler, RunTable
-from .topology import Route
+from .topology import Route, Topology
 from .waiting import first_of, jitter
 
 log = logging.getLogger(__name__)
@@ -111,8 +112,7 @@ class PoolSession:
         self._outbox: Outbox | None = None
         # `drain` and `close`, which every later stream repeats.
         self._leaving: list[JoinPoolRequest] = []
-        self._leader_id = 0
-        self._resume_within = 0.0
+        self._failover = Failover(self._ttl, opening.strict)
         # The silent streams since the last timely `kept_alive`.
         self._replacements = 0
         self._last_rejection: str | None = None
@@ -140,7 +140,8 @@ class PoolSession:
         try:
             while True:
                 attachment = Attachment(older)
-                newest = asyncio.create_task(channel._on_leader(partial(self._attach, attachment), self._ttl))
+                attach = partial(self._attach, channel._topology, attachment)
+                newest = asyncio.create_task(channel._on_leader(attach, self._ttl, self._failover.is_urgent))
                 tasks.add(newest)
                 while not attachment.silent.done():
                     await first_of(attachment.silent, *tasks)
@@ -161,22 +162,19 @@ class PoolSession:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _attach(self, attachment: Attachment, route: Route, headers: Headers) -> bool:
+    async def _attach(self, topology: Topology, attachment: Attachment, route: Route, headers: Headers) -> bool:
         """Runs one stream. Returns whether the session has ended, or raises if another stream should follow."""
         if attachment.is_replaced:
             return False
         headers = (*headers, of_process(), ("quorate-digest", "1"), *self._headers)
-        former_id, self._leader_id = self._leader_id, route.node_id
-        # Workers spread their reconnects, unless that uses up a deadline.
-        if route.node_id != former_id and not self._opening.open.strict:
-            await asyncio.sleep(jitter(min(self._resume_within, self._ttl / timers.RESUME_MAX_DIVISOR)))
+        probe_after = await self._failover.pause(topology, route)
         window = 0
         if self._opening.open.strict:
             # A renewal has half of the TTL before the deadline passes.
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
             headers += (("quorate-order-window", str(window)),)
         interval = self._ttl / timers.KEEPALIVE_DIVISOR
-        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route)
+        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, probe_after)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
         watching = asyncio.create_task(self._report_silence(renewals, attachment))
         digest: int | None = None
@@ -205,6 +203,8 @@ class PoolSession:
                         self.drained.set_result(None)
                     case "closed" if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):
                         return True
+                    case "closed":
+                        topology.follow(response.closed.leader)
         except grpc.aio.AioRpcError as error:
             if error.code() in FINAL_CODES or not reason_of(error):
                 raise
@@ -217,6 +217,7 @@ class PoolSession:
             watching.cancel()
             renewals.close()
             outbox.end()
+            self._failover.on_stream_end()
         raise ConnectionError("the stream ended")
 
     def _switch_to(self, attachment: Attachment, outbox: Outbox, opened: SessionOpened, digest: int | None) -> None:
@@ -243,7 +244,7 @@ class PoolSession:
         return jitter(min(limit * 2 ** min(self._replacements, 2), self._ttl)) if self._replacements else limit
 
     def _renewed(self, sent_at: float, resume_within_ms: int) -> None:
-        self._resume_within = resume_within_ms / 1000
+        self._failover.on_renewed(resume_within_ms)
         if self._opening.open.strict:
             self.runs.extend(sent_at + self._ttl * 2 / 3)
 

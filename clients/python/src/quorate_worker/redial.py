@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 import grpc
 
 from . import timers
-from .dial import FAILURES, Connection, Dialer
+from .dial import FAILURES, Connection, Dialer, ReplicaStopping
 from .waiting import jitter, sleep_patiently, until, wait_at_most
 
 log = logging.getLogger(__name__)
@@ -40,10 +40,14 @@ class Redialer:
         on_failure: Callable[[str], None],
         on_lost: Callable[[], None],
         any_responds: Callable[[], bool],
+        has_leader: Callable[[], bool],
         may_be_hidden: Callable[[], bool],
     ) -> None:
         self._dialer, self._watch, self._may_be_hidden = dialer, watch, may_be_hidden
         self._on_failure, self._on_lost, self._any_responds = on_failure, on_lost, any_responds
+        self._has_leader = has_leader
+        # A replica that stops in good order is usually back soon, and may be the next leader.
+        self._has_stopped = False
         self._held: Connection | None = None
         self._released = asyncio.Event()
         self._warn_at = time.monotonic() + FAILING_SECONDS
@@ -56,8 +60,10 @@ class Redialer:
         async with asyncio.TaskGroup() as watchers:
             while True:
                 await self._dial(watchers)
+                has_broken = has_responded and not self._has_stopped
+                seems_dead = has_broken and not self._is_reporting() and self._any_responds()
                 if self._is_reporting():
-                    began, has_responded = time.monotonic(), True
+                    began, has_responded, self._has_stopped = time.monotonic(), True, False
                     self.hurry.clear()
                     with contextlib.suppress(TimeoutError):
                         async with until(self._wait_for_silence):
@@ -72,6 +78,8 @@ class Redialer:
                 if not has_responded and self._may_be_hidden():
                     pause *= timers.REDIAL_HIDDEN / timers.REDIAL_MAX
                 await wait_at_most(self.hurry, pause)
+                if seems_dead and self._has_leader():
+                    await wait_at_most(self.hurry, jitter(timers.REDIAL_MAX) - pause)
                 self.hurry.clear()
 
     async def _dial(self, watchers: asyncio.TaskGroup) -> None:
@@ -103,6 +111,7 @@ class Redialer:
         try:
             await self._watch(connection)
         except FAILURES as error:
+            self._has_stopped = isinstance(error, ReplicaStopping)
             self._on_failure(_describe(error))
         finally:
             self._held = None

@@ -13,17 +13,17 @@ from .waiting import sleep_patiently
 class Renewals:
     """Create it just before `open` is sent."""
 
-    def __init__(self, route: Route) -> None:
+    def __init__(self, route: Route, probe_after: float) -> None:
         self._route, self._loop = route, asyncio.get_running_loop()
         # The loop's time of each `open` or `keep_alive` that awaits its response.
         self._sent_at: deque[float] = deque()
         self._late = asyncio.Event()
-        self.on_sent()
+        self.on_sent(probe_after)
 
-    def on_sent(self) -> None:
+    def on_sent(self, probe_after: float = timers.PROBE_AFTER) -> None:
         if not self._sent_at:
             self._quiet_since = time.monotonic()
-            self._overdue = self._loop.call_later(timers.PROBE_AFTER, self._on_overdue)
+            self._overdue = self._loop.call_later(probe_after, self._on_overdue)
         self._sent_at.append(self._loop.time())
 
     def on_message(self) -> None:

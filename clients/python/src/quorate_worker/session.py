@@ -24,6 +24,7 @@ from .assignments import REPORTS_PER_MESSAGE, AssignmentTable, Handler
 from .attempts import Headers
 from .coordinator import Coordinator
 from .errors import Rejected
+from .failover import Failover
 from .headers import of_process
 from .renewals import Renewals
 from .topology import Route
@@ -42,8 +43,7 @@ class Session:
         self._table = AssignmentTable(handlers, session_id=0, epoch=0)
         # The requests of the current stream; None ends them.
         self._outbox: asyncio.Queue[AttachRequest | None] = asyncio.Queue()
-        self._attached_to: int | None = None
-        self._resume_within = 0.0
+        self._failover = Failover(ttl)
         self._draining = False
 
     async def run(self) -> None:
@@ -51,7 +51,7 @@ class Session:
         while True:
             progress = asyncio.create_task(self._report_progress())
             try:
-                await self._coordinator._on_leader(self._attach, self._ttl)
+                await self._coordinator._on_leader(self._attach, self._ttl, self._failover.is_urgent)
             except Rejected as error:
                 if error.reason not in ("SESSION_FENCED", "SESSION_NOT_FOUND"):
                     raise
@@ -75,10 +75,7 @@ class Session:
 
     async def _attach(self, leader: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
-        if self._attached_to not in (None, leader.node_id):
-            within = min(self._resume_within, self._ttl / timers.RESUME_MAX_DIVISOR)
-            await asyncio.sleep(random.uniform(min(0.05, within / 2), within))
-        self._attached_to = leader.node_id
+        probe_after = await self._failover.pause(self._coordinator._topology, leader)
         outbox = self._outbox = asyncio.Queue()
         opening = OpenSession(
             worker=self._worker,
@@ -89,7 +86,7 @@ class Session:
             takes_work=TakeWork(revision=0) if self._handlers else None,
         )
 
-        renewals = Renewals(leader)
+        renewals = Renewals(leader, probe_after)
 
         async def requests() -> AsyncIterator[AttachRequest]:
             yield AttachRequest(open=opening)
@@ -113,6 +110,7 @@ class Session:
         finally:
             stream.cancel()
             renewals.close()
+            self._failover.on_stream_end()
             outbox.put_nowait(None)
             if sender:
                 sender.cancel()
@@ -126,14 +124,16 @@ class Session:
             case "opened":
                 opened = response.opened
                 log.info("%s session %d", "resumed" if opened.resumed else "opened", opened.session_id)
-                self._resume_within = opened.resume_within_ms / 1000
+                self._failover.on_renewed(opened.resume_within_ms)
                 self._table.session_id, self._table.epoch = opened.session_id, opened.epoch
                 if self._table.in_flight is not None:
                     self._outbox.put_nowait(AttachRequest(report=self._table.in_flight))
                 if self._draining:
                     self.drain()
             case "kept_alive":
-                self._resume_within = response.kept_alive.resume_within_ms / 1000
+                self._failover.on_renewed(response.kept_alive.resume_within_ms)
+            case "closed":
+                self._coordinator._topology.follow(response.closed.leader)
             case "reported":
                 self._table.acknowledge(response.reported.number)
             case "assignments":

@@ -18,6 +18,7 @@ from . import timers
 from .config import Tls
 from .dial import FAILURES, Connection, Dialer, Options
 from .errors import if_closed_raise, leader_changed
+from .hurry import Hurry
 from .path import Paths
 from .path_trial import Trials
 from .redial import Redialer
@@ -125,6 +126,7 @@ class Topology:
         self._tunnel = Replica()
         # The tasks that choose the path to the leader. Those of former leaders are cancelled.
         self._choosers: set[asyncio.Task[None]] = set()
+        self.hurry = Hurry(self._open_connections, self.learn_leader)
         for seed in seeds:
             self._add(seed)
 
@@ -136,7 +138,8 @@ class Topology:
                 replica.redialer.task.cancel()
             for chooser in self._choosers:
                 chooser.cancel()
-        await asyncio.wait([*self._choosers, *(replica.redialer.task for replica in self._replicas.values())])
+        redialers = [replica.redialer.task for replica in self._replicas.values()]
+        await asyncio.wait([*self._choosers, *redialers, *self.hurry.cancel()])
 
     async def wait_for_leader(self) -> Route:
         while not self.route:
@@ -181,6 +184,10 @@ class Topology:
                 if replica.connection not in self.connections():
                     replica.redialer.hurry.set()
         self._reroute()
+
+    def _open_connections(self) -> list[Connection]:
+        replicas = () if self.closed else (self._tunnel, *self._replicas.values())
+        return [each.connection for each in replicas if each.connection]
 
     def _reroute(self) -> None:
         # By node id, because a seed may be the only address at which this client can reach the leader.
@@ -268,6 +275,7 @@ class Topology:
                 on_failure=replica.on_failure,
                 on_lost=partial(self._hurry_if_alone, replica),
                 any_responds=lambda: bool(self.connections()),
+                has_leader=lambda: self.route is not None,
                 may_be_hidden=lambda: not self.had_direct_path and address not in self._seeds,
             )
         return self._replicas[address]
@@ -322,6 +330,7 @@ class Topology:
         self.had_direct_path |= not connection.relayed and members.count(connection.address) == 1
         self._stays_at_seeds |= connection.is_operator_port
         self.follow(report.leader)
+        self.hurry.update()
         if is_new and not self.route and not self.had_direct_path:
             # The search for a path starts again, with this connection.
             self._set_route(None)
