@@ -82,6 +82,17 @@ def starve_replicas(fleet, cores):
         throttle([fleet.cluster.processes[name] for name in fleet.cluster.members], cores, seconds=25)
 
 
+def stall_workers(fleet, ttl, gap):
+    """The processes continue one by one, from the last third of the TTL on."""
+    with fleet.surviving("stall of all workers"):
+        began = time.monotonic()
+        for process in fleet.workers.values():
+            process.send_signal(signal.SIGSTOP)
+        for number, process in enumerate(fleet.workers.values()):
+            time.sleep(max(0, began + 0.7 * ttl + number * gap - time.monotonic()))
+            process.send_signal(signal.SIGCONT)
+
+
 def kill_a_third(fleet):
     with fleet.surviving("loss of a third"):
         seconds = fleet.kill_processes(list(fleet.workers)[::3])
@@ -109,6 +120,13 @@ def test_a_large_fleet_outlasts_every_fault(start_fleet, size, path, standbys):
     restart_replicas(fleet)
     starve_replicas(fleet, idle_cores / 4)
     kill_a_third(fleet)
+
+
+@pytest.mark.parametrize("program", ["go"], indirect=True)
+def test_a_stalled_fleet_outlasts_its_ttl_under_its_first_leader(start_fleet):
+    fleet = start_fleet(1000, "direct", ttl=3)
+    # The gap is about a sixth of the reconnect period. The last process continues after almost two TTLs.
+    stall_workers(fleet, ttl=3, gap=0.12 * SCALE)
 
 
 @pytest.mark.parametrize("path", ["direct", "haproxy"])

@@ -46,8 +46,8 @@ const IDLE_TIMES_PER_STEP: usize = 1_024;
 const RECHECK_DELAY_MIN: Duration = Duration::from_millis(10);
 /// After a leader change, each lease gets up to this fraction of its TTL as jitter.
 const JITTER: f64 = 0.1;
-/// After a leader change, no session expires during the reconnect period, because a late worker is more
-/// likely overloaded than dead. The period is [`session_resume_time`] times this factor, and restarts
+/// After a leader change or a stall, no session expires during the reconnect period, because a late worker is
+/// more likely overloaded than dead. The period is [`session_resume_time`] times this factor, and restarts
 /// whenever a session returns: at a new leader, or in the last third of its TTL.
 const RECONNECT_FACTOR: u32 = 3;
 /// However often leaders change and other sessions return, a session lasts at most this much longer than its
@@ -97,7 +97,6 @@ struct TermTimers {
     /// The latest time at which this replica is known to have led with a majority.
     confirmed_at: Duration,
     timers: LeaseTimers,
-    resume_time: Duration,
     /// The end of the reconnect period. See [`RECONNECT_FACTOR`].
     reconnecting_until: Duration,
     /// Shortens the leases whose holder's connection broke. `None` if no orphan grace period is set.
@@ -114,6 +113,11 @@ struct TermTimers {
 }
 
 impl TermTimers {
+    /// It follows the number of sessions, because a fleet can join or leave at any time in a term.
+    fn reconnect_period(&self) -> Duration {
+        session_resume_time(self.timers.session_count()) * RECONNECT_FACTOR
+    }
+
     /// Starts timers for new leases, and stops those of leases that have ended.
     fn sync_leases(&mut self, leases: &KvLeases, now: Duration) {
         // Ignore a caller that arrives late with an older state.
@@ -142,8 +146,7 @@ impl TermTimers {
     fn extended_expiry(&self, lease: LeaseKey, unresponsive: &[NodeId]) -> Option<Duration> {
         match lease {
             LeaseKey::Session(_) => {
-                let latest =
-                    self.timers.ttl_ends(lease)? + self.resume_time * RECONNECT_FACTOR + RECONNECT_WAIT_MAX;
+                let latest = self.timers.ttl_ends(lease)? + self.reconnect_period() + RECONNECT_WAIT_MAX;
                 Some(self.reconnecting_until.min(latest))
             }
             LeaseKey::Kv(grant) if is_fenced(grant.lease) => None,
@@ -332,7 +335,6 @@ impl Lessor {
             first_started: earlier.is_none().then_some(now),
             confirmed_at: now,
             timers,
-            resume_time,
             reconnecting_until: now + resume_time * RECONNECT_FACTOR,
             orphans: self
                 .orphan_grace
@@ -502,9 +504,7 @@ impl Lessor {
         running.graces.remove(&lease);
         // A fleet also reconnects without an election: after a stall, or when a replica that forwards for it stops.
         if is_first_renewal || left < ttl / 3 {
-            running.reconnecting_until = running
-                .reconnecting_until
-                .max(now + running.resume_time * RECONNECT_FACTOR);
+            running.reconnecting_until = running.reconnecting_until.max(now + running.reconnect_period());
         }
         Some(ttl)
     }

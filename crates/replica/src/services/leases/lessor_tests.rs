@@ -132,22 +132,35 @@ async fn no_session_expires_while_others_are_still_resuming() {
 async fn late_renewals_restart_the_reconnect_period_without_an_election() {
     const COUNT: u64 = 500;
     let image = with_sessions(COUNT);
-    let lessor = Lessor::new(None, OrphanCounters::default());
-    lessor.start_term(Term(1), &image);
-    let ttl = Duration::from_millis(SESSION_TTL_MS_MIN);
-    advance(ttl / 2).await;
-    for lease in image.leases() {
-        assert!(lessor.renew(lease.id, Instant::now()).is_some());
+    // The fleet is the same at the election, joins later, or has shrunk since.
+    for at_election in [COUNT, 0, 4 * COUNT] {
+        let (lessor, earlier) = (
+            Lessor::new(None, OrphanCounters::default()),
+            with_sessions(at_election),
+        );
+        lessor.start_term(Term(1), &earlier);
+        for lease in image.leases() {
+            lessor.on_session_opened(lease);
+        }
+        for lease in earlier.leases().filter(|lease| image.lease(lease.id).is_none()) {
+            lessor.on_session_ended(lease.id);
+        }
+        let ttl = Duration::from_millis(SESSION_TTL_MS_MIN);
+        advance(ttl / 2).await;
+        for lease in image.leases() {
+            assert!(lessor.renew(lease.id, Instant::now()).is_some());
+        }
+        advance(ttl * 3 / 4).await;
+        let reconnect_period = session_resume_time(COUNT) * RECONNECT_FACTOR;
+        for lease in image.leases().take(10) {
+            assert!(lessor.renew(lease.id, Instant::now()).is_some());
+            advance(reconnect_period / 2).await;
+            assert_eq!(lessor.take_due(&[]), [], "{at_election} at the election");
+        }
+        advance(reconnect_period).await;
+        let expired = lessor.take_due(&[]).len() as u64;
+        assert!(expired >= COUNT - 10, "{at_election} at the election");
     }
-    advance(ttl * 3 / 4).await;
-    let reconnect_period = session_resume_time(COUNT) * RECONNECT_FACTOR;
-    for lease in image.leases().take(10) {
-        assert!(lessor.renew(lease.id, Instant::now()).is_some());
-        advance(reconnect_period / 2).await;
-        assert_eq!(lessor.take_due(&[]), []);
-    }
-    advance(reconnect_period).await;
-    assert!(lessor.take_due(&[]).len() as u64 >= COUNT - 10);
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,6 +29,7 @@ pub(crate) struct LeaseTimers {
     /// Renewals that arrived earlier count from this time, as they may have waited out a long election.
     started_at: Duration,
     timers: BTreeMap<LeaseKey, Timer>,
+    session_count: u64,
     /// The leases ordered by expiry time, without those whose expiry is proposed.
     due: BTreeSet<(Duration, LeaseKey)>,
     /// Leases from earlier terms that this leader has not renewed yet.
@@ -71,6 +72,7 @@ impl LeaseTimers {
         };
         self.due.insert((timer.expires_at, lease));
         self.timers.insert(lease, timer);
+        self.session_count += u64::from(matches!(lease, LeaseKey::Session(_)));
     }
 
     /// Like [`Self::start`], for a lease from an earlier term.
@@ -157,6 +159,7 @@ impl LeaseTimers {
         self.unrenewed.remove(&lease);
         if let Some(timer) = self.timers.remove(&lease) {
             self.due.remove(&(timer.expires_at, lease));
+            self.session_count -= u64::from(matches!(lease, LeaseKey::Session(_)));
         }
     }
 
@@ -252,6 +255,10 @@ impl LeaseTimers {
 
     pub(crate) fn len(&self) -> usize {
         self.timers.len()
+    }
+
+    pub(crate) fn session_count(&self) -> u64 {
+        self.session_count
     }
 }
 
