@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use prost::Message;
 use quorate_format::v1;
 use quorate_state::{
-    Page, PageRequest, Rows, ScopedName, Table, TableTag, code_key, coded_enum, feature, stored_row,
-    stored_struct,
+    Page, PageRequest, Rows, STORED_ROW_DECODES, ScopedName, Table, TableTag, code_key, coded_enum, feature,
+    stored_row, stored_struct,
 };
 use quorate_types::{Epoch, LogTime};
 
@@ -106,8 +107,20 @@ stored_struct! {
     Worker <=> v1::Worker { kind, name, address, zone, resource_group, capacity }
 }
 
+/// One field of [`v1::SessionRow`]. Every keepalive reads it, and the others would need allocations.
+#[derive(Message)]
+struct EpochField {
+    #[prost(uint64, tag = "1")]
+    epoch: u64,
+}
+
+pub(crate) fn epoch_of(rows: &impl Rows, id: LeaseId) -> Option<Epoch> {
+    let row = EpochField::decode(rows.value(&SESSIONS.key(id))?).expect(STORED_ROW_DECODES);
+    Some(Epoch(row.epoch))
+}
+
 pub(crate) fn is_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> bool {
-    get(rows, id).is_some_and(|session| session.epoch == epoch)
+    epoch_of(rows, id) == Some(epoch)
 }
 
 /// Returns the session that a request names. Rejects it if it has ended or has another epoch.

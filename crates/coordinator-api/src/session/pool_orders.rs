@@ -55,11 +55,7 @@ struct Offer {
 
 impl PoolOrders {
     pub(super) fn new(pool: &PoolView, session: Session) -> Self {
-        let all = pool.assignments(session.worker_or_session_id());
-        let unconfirmed = all
-            .filter(|assignment| assignment.is_held(session.epoch))
-            .map(|held| held.work)
-            .collect();
+        let unconfirmed = pool.ready_runs(&session).map(|(work, _)| work).collect();
         Self {
             window: OrderWindow::default(),
             must_reconnect: false,
@@ -81,21 +77,17 @@ impl PoolOrders {
         Self { window, ..self }
     }
 
+    /// The runs and copies that are ready by the state, each with its token.
+    fn ready_entries(&self, pool: &PoolView) -> BTreeSet<(WorkItemId, u64)> {
+        let copies = pool.ready_copies(self.session.worker_or_session_id());
+        pool.ready_runs(&self.session).chain(copies).collect()
+    }
+
     /// The order with the digest of what the worker has ready, unless that is nothing.
     pub(super) fn offer_digest(&mut self, pool: &PoolView) -> Option<v1::RunOrder> {
-        let id = self.session.worker_or_session_id();
-        let runs = self
-            .unconfirmed
-            .iter()
-            .map(|work| (*work, pool.token(&self.session, *work)));
-        let copies = self.unconfirmed_copies.iter().map(|work| {
-            let ready = copy_of(pool, id, *work).filter(|copy| copy.ready);
-            (*work, ready.map(|copy| copy.id))
-        });
-        let runs = runs
-            .chain(copies)
-            .filter_map(|(work, token)| Some((work, (pool.key_of(work)?, token?))));
-        let runs = Vec::from_iter(runs);
+        let ready = self.ready_entries(pool).into_iter();
+        let runs =
+            Vec::from_iter(ready.filter_map(|(work, token)| Some((work, (pool.key_of(work)?, token)))));
         if runs.is_empty() {
             return None;
         }
@@ -115,9 +107,13 @@ impl PoolOrders {
             return false;
         };
         self.is_reporting = true;
+        // The state may have dropped an entry of a worker that prepares since the offer, without a `STOP`.
+        let ready = self.session.worker.prepares().then(|| self.ready_entries(pool));
         for (work, (key, token)) in offer.runs {
-            if self.session.worker.prepares() {
-                // The state may have dropped the entry since the offer, without a `STOP`.
+            if ready
+                .as_ref()
+                .is_some_and(|ready| !ready.contains(&(work, token)))
+            {
                 self.on_report(
                     pool,
                     v1::RunReport {
@@ -127,10 +123,17 @@ impl PoolOrders {
                     },
                 );
             } else {
-                self.unconfirmed.remove(&work);
+                self.confirm(work, &(key, token));
             }
         }
         true
+    }
+
+    /// Records that the worker has a current run or copy.
+    fn confirm(&mut self, work: WorkItemId, run: &RunId) {
+        self.unconfirmed.remove(&work);
+        self.unconfirmed_copies.remove(&work);
+        self.set_entry(work, Some(run));
     }
 
     pub(super) fn on_update(&mut self, pool: &PoolView, update: Update) {
@@ -170,9 +173,7 @@ impl PoolOrders {
             self.forget(pool, run);
             return None;
         };
-        self.unconfirmed.remove(&work);
-        self.unconfirmed_copies.remove(&work);
-        self.set_entry(work, Some(&run));
+        self.confirm(work, &run);
         let status = match state {
             State::Unspecified | State::Started => return None,
             State::Loading => return Some(work),

@@ -125,6 +125,33 @@ fn an_item_that_is_deleted_and_put_again_waits_for_its_owner() {
 }
 
 #[test]
+fn a_run_is_ready_from_its_report_until_its_release_or_a_restart() {
+    let mut test = Test::new();
+    let (a, b) = (test.join("a", false), test.join("b", false));
+    let ready = |test: &Test, session: &Session| Vec::from_iter(test.pool().ready_runs(session));
+    let (work, first) = (test.work(), test.assign(None, &a).unwrap());
+    assert_eq!(ready(&test, &a), []);
+    test.report(&a, first, HELD);
+    test.assign(Some(&a), &b);
+    assert_eq!(
+        (ready(&test, &a), ready(&test, &b)),
+        (vec![(work, first)], vec![])
+    );
+    test.report(&a, first, WorkStatus::Released);
+    let second = test.token(&b).unwrap();
+    test.report(&b, second, HELD);
+    assert_eq!(
+        (ready(&test, &a), ready(&test, &b)),
+        (vec![], vec![(work, second)])
+    );
+    let restarted = test.join("b", false);
+    assert_eq!(ready(&test, &restarted), []);
+    let third = test.token(&restarted).unwrap();
+    test.report(&restarted, third, HELD);
+    assert_eq!(ready(&test, &restarted), [(work, third)]);
+}
+
+#[test]
 fn a_restarted_worker_keeps_its_item_under_a_higher_token() {
     let mut test = Test::new();
     let old = test.join("a", false);

@@ -4,12 +4,14 @@ use std::ops::Deref;
 
 use quorate_state::{Change, Page, PageRequest, Scope};
 
-use crate::object_id::LeaseId;
+use crate::object_id::{LeaseId, WorkerId};
 use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOLS, Pool, PoolItem};
 use crate::rejection::CoordinatorRejection as Rejection;
+use crate::session::Session;
 use crate::state::CoordinatorState;
 use crate::work::item::WorkItemId;
 use crate::work::policy::POOL_KIND;
+use crate::work::row::{ASSIGNMENTS_WITH_TOKENS, COPIES, keys};
 use crate::work::{self, name};
 
 /// One pool. It dereferences to a state in which the pool's workers are the only data nodes, and its items the only
@@ -115,6 +117,27 @@ impl PoolView {
     /// Lists the items whose keys start with `prefix`.
     pub fn list_items(&self, prefix: &str, page: &PageRequest) -> Result<Page<PoolItem>, Rejection> {
         page.read(ITEMS, &self.metadata.rows, ITEMS.key(prefix), |item| item)
+    }
+
+    /// The items that a session has reported as ready, each with its token.
+    pub fn ready_runs<'a>(
+        &'a self,
+        session: &'a Session,
+    ) -> impl Iterator<Item = (WorkItemId, u64)> + use<'a> {
+        let prefix = ASSIGNMENTS_WITH_TOKENS.prefix(session.worker_or_session_id());
+        // A pool's items are exclusive, so only the owner has an assignment, and the item's row need not be read.
+        let runs = ASSIGNMENTS_WITH_TOKENS.scan(&self.metadata.rows, prefix, None);
+        runs.filter(move |(_, run)| run.0.is_held(session.epoch))
+            .map(move |(_, run)| (run.0.work, run.token_in(session)))
+    }
+
+    /// The items of which a worker has a ready copy, each with that copy's id.
+    pub fn ready_copies(&self, worker: WorkerId) -> impl Iterator<Item = (WorkItemId, u64)> + use<'_> {
+        let are_all_ready = self.worker(worker).is_some_and(|worker| worker.preparing == 0);
+        let is_ready = move |work| Some(self.work_state(work)?.copy_on(worker)?.ready);
+        keys(&self.metadata.rows, COPIES.prefix(worker))
+            .map(|((_, work), copy): ((WorkerId, WorkItemId), u64)| (work, copy))
+            .filter(move |(work, _)| are_all_ready || is_ready(*work) == Some(true))
     }
 
     /// The work item of a key. It outlasts a deleted item until the owner has stopped.

@@ -27,7 +27,8 @@ impl CoordinatorState {
 
     /// Whether this session and epoch are current, and so not fenced.
     pub fn session_is_live(&self, id: LeaseId, epoch: Epoch) -> bool {
-        self.any_session(id).is_some_and(|session| session.epoch == epoch)
+        let is_live = |state: &Self| session::is_live(&state.metadata.rows, id, epoch);
+        is_live(self) || self.pool_of_session(id).is_some_and(|pool| is_live(&pool))
     }
 
     /// Lists the sessions of one kind or of all, ordered by kind and name.

@@ -143,6 +143,13 @@ stored_row! {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct WithToken(pub(crate) Assignment, pub(crate) u64);
 
+impl WithToken {
+    /// Tokens and epochs share a counter, so a restarted worker that inherits the item outranks its predecessor.
+    pub(crate) fn token_in(self, session: &Session) -> u64 {
+        self.1.max(session.epoch.0)
+    }
+}
+
 impl Value<(WorkerId, WorkItemId)> for WithToken {
     fn encode(&self) -> Vec<u8> {
         let Self(assignment, token) = *self;
@@ -188,9 +195,11 @@ pub(crate) fn token(rows: &impl Rows, session: &Session, work: WorkItemId) -> Op
     let holder = work_state(rows, work)?
         .holder
         .filter(|holder| Some(*holder) == session.work_as)?;
-    let WithToken(_, token) = ASSIGNMENTS_WITH_TOKENS.get(rows, (holder, work))?;
-    // Tokens and epochs share a counter, so a restarted worker that inherits the item outranks its predecessor.
-    Some(token.max(session.epoch.0))
+    Some(
+        ASSIGNMENTS_WITH_TOKENS
+            .get(rows, (holder, work))?
+            .token_in(session),
+    )
 }
 
 pub(crate) fn work_state(rows: &impl Rows, work: WorkItemId) -> Option<WorkState> {

@@ -181,7 +181,7 @@ pub(crate) fn count_assignment(
     if let (Some(progress), Some(session)) = (&mut worker.progress, worker.session) {
         let is_pending = |(assignment, _): (Assignment, u64)| {
             !assignment.was_confirmed()
-                || session::get(txn, session).is_some_and(|session| assignment.is_pending(session.epoch))
+                || session::epoch_of(txn, session).is_some_and(|epoch| assignment.is_pending(epoch))
         };
         let change = i64::from(after.is_some_and(is_pending)) - i64::from(before.is_some_and(is_pending));
         progress.add_pending(change, txn.log_time);
