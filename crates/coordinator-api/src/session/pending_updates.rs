@@ -68,6 +68,8 @@ struct WorkerBacklog {
     /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
     /// current revision.
     needs_message: bool,
+    /// Whether the worker keeps its revision, to resume from it.
+    keeps_revision: bool,
     /// Work items that the worker has reported as released, failed or built since the last `take`.
     reported_done: BTreeSet<WorkItemId>,
     map_progress: SegmentMapProgress,
@@ -203,7 +205,23 @@ impl PendingUpdates {
             tracked.all_notified_at = tracked.latest;
             subscriptions
                 .values_mut()
+                .filter(|backlog| backlog.keeps_revision)
                 .for_each(|backlog| backlog.add(WorkerUpdate::WorkerState));
+        }
+    }
+
+    /// Replaces the image by `image`, if that has the same revision.
+    pub(crate) fn refresh_image(&self, image: StateImage) {
+        let mut state = self.lock();
+        if let Some(tracked) = state
+            .tracked
+            .as_mut()
+            .filter(|tracked| tracked.latest == image.revision())
+        {
+            let old = std::mem::replace(&mut tracked.image, image.coordinator_only().without_history());
+            // Freeing a whole state takes too long for the lock.
+            drop(state);
+            drop(old);
         }
     }
 
@@ -229,6 +247,7 @@ impl PendingUpdates {
             changes: BTreeSet::new(),
             // Even a worker that is up to date gets a message that confirms it.
             needs_message: true,
+            keeps_revision: true,
             reported_done: BTreeSet::new(),
             map_progress: SegmentMapProgress {
                 acknowledged: if full_state { Revision(0) } else { known_revision },
@@ -248,6 +267,15 @@ impl PendingUpdates {
 impl Subscription {
     pub(crate) fn worker(&self) -> WorkerId {
         self.worker
+    }
+
+    /// For a worker that never resumes from a revision, and so need not be woken for the changes of others.
+    pub(crate) fn without_revisions(self) -> Self {
+        self.with_backlog(|backlog, _| {
+            backlog.keeps_revision = false;
+            Some(())
+        });
+        self
     }
 
     /// Runs `act` on the backlog. Returns `None` if this subscription was replaced or tracking has not begun.

@@ -135,7 +135,12 @@ fn idle_worker_gets_a_new_revision_when_history_is_compacted() {
     let updates = tracking_from(oldest.0 - 1);
     let subscription = updates.subscribe(WORKER, Revision(oldest.0 - 1), Revision(0));
     assert_eq!(next_update(&subscription), Some((Some(vec![]), oldest.0 - 1)));
+    let in_pool = updates
+        .subscribe(OTHER, Revision(0), Revision(0))
+        .without_revisions();
+    assert_eq!(next_update(&in_pool), Some((None, oldest.0 - 1)));
     updates.record(Vec::new(), image.clone(), now);
+    assert_eq!(next_update(&in_pool), None, "a pool's worker is not woken");
     assert_eq!(
         next_update(&subscription),
         Some((Some(vec![]), now.0)),
@@ -171,6 +176,33 @@ fn update_is_never_older_than_the_workers_own_writes() {
     assert_eq!(next_update(&subscription), None, "too old for the resend");
     record(&updates, 4, OTHER, [1]);
     assert_eq!(next_update(&subscription), Some((Some(vec![1, 3]), 4)));
+}
+
+#[test]
+fn image_is_refreshed_only_by_one_of_the_same_revision() {
+    let mut machine = Machine::genesis();
+    let revision = machine.image().revision();
+    let updates = tracking_from(revision.0);
+    let create = Command::from(CreateDatabase {
+        name: "d".to_owned(),
+        properties: Default::default(),
+    });
+    // The second entry is a duplicate, which is rejected without a new revision.
+    let [first, second] = [0, 1].map(|index| {
+        machine
+            .apply(Index(index), &create.encode(1, None))
+            .expect("applies");
+        machine.image()
+    });
+    let image_of_update = || {
+        let subscription = updates.subscribe(WORKER, Revision(0), Revision(0));
+        subscription.take().expect("an update").image.applied_index()
+    };
+    updates.refresh_image(first.clone());
+    assert_eq!(image_of_update(), None);
+    updates.record(Vec::new(), first.clone(), first.revision());
+    updates.refresh_image(second);
+    assert_eq!(image_of_update(), Some(Index(1)));
 }
 
 #[test]

@@ -35,6 +35,10 @@ use crate::convert::{Malformed, pool};
 use crate::permission_check::PermissionCheck;
 use crate::status;
 
+/// So many orders or commits may follow a keepalive before the next request is read. On a busy leader, the next
+/// keepalive is always waiting by then, and would keep them back for ever.
+const STEPS_PER_KEEPALIVE: usize = 16;
+
 pub(crate) struct PoolStream {
     /// In their stored form, as capacities.
     pub(crate) labels: Vec<(String, u64)>,
@@ -54,19 +58,23 @@ struct Joined {
     updates: Subscription,
     orders: PoolOrders,
     probes: Probes,
-    /// Set while `opened` waits behind the digest.
-    opened: Option<v1::SessionOpened>,
+    /// Responses that are sent before all others: `opened` after the digest, or further `kept_alive`s.
+    queued: Vec<ResponseKind>,
+    /// What is left of [`STEPS_PER_KEEPALIVE`].
+    steps_before_request: usize,
 }
 
 impl PoolStream {
     pub(crate) fn responses(self) -> impl Stream<Item = Result<v1::JoinPoolResponse, Status>> {
-        stream::unfold(Some((self, None)), |state| async move {
-            let (mut stream, mut joined) = state?;
+        // Without the box, the future would have room for several copies of the state.
+        stream::unfold(Some(Box::new((self, None))), |state| async move {
+            let mut state = state?;
+            let (stream, joined) = &mut *state;
             let response = |kind| v1::JoinPoolResponse { kind: Some(kind) };
-            Some(match Box::pin(stream.next(&mut joined)).await {
-                Ok(kind) => (Ok(response(kind)), Some((stream, joined))),
+            Some(match stream.next(joined).await {
+                Ok(kind) => (Ok(response(kind)), Some(state)),
                 Err(end) => {
-                    if let Some(joined) = &mut joined {
+                    if let Some(joined) = joined {
                         joined.guard.ended_cleanly = end.is_ok();
                     }
                     (end.map(ResponseKind::Closed).map(response), None)
@@ -75,17 +83,18 @@ impl PoolStream {
         })
     }
 
+    /// Each idle worker has one of these futures, so the large ones within it are boxed.
     async fn next(&mut self, joined: &mut Option<Joined>) -> Result<ResponseKind, StreamEnd> {
         let context = self.context.clone();
         let Some(joined) = joined else {
             return tokio::select! {
                 biased;
-                opened = self.open(joined) => opened,
+                opened = Box::pin(self.open(joined)) => opened,
                 status = context.wait_for_stream_end() => Err(Err(status)),
             };
         };
-        if let Some(opened) = joined.opened.take() {
-            return Ok(ResponseKind::Opened(opened));
+        if let Some(response) = joined.queued.pop() {
+            return Ok(response);
         }
         tokio::select! {
             biased;
@@ -122,10 +131,12 @@ impl PoolStream {
         let pool = self.pool(id)?;
         let session = pool.session(id).ok_or_else(fenced)?;
         let joined = joined.insert(Joined {
-            opened: None,
+            queued: Vec::new(),
+            steps_before_request: 0,
             updates: registration
                 .subscribe(session.worker_or_session_id(), Revision(0), pool.revision())
-                .map_err(Err)?,
+                .map_err(Err)?
+                .without_revisions(),
             probes: registration.accept_probes(),
             guard: SessionGuard {
                 registration,
@@ -147,7 +158,7 @@ impl PoolStream {
         if self.takes_digest
             && let Some(digest) = joined.orders.offer_digest(&pool)
         {
-            joined.opened = Some(opened);
+            joined.queued = vec![ResponseKind::Opened(opened)];
             return Ok(ResponseKind::Order(digest));
         }
         Ok(ResponseKind::Opened(opened))
@@ -207,15 +218,19 @@ impl PoolStream {
         loop {
             consume_budget().await;
             if self.requests.is_committing() {
-                let is_keepalive =
-                    |request: &v1::JoinPoolRequest| matches!(request.kind, Some(RequestKind::KeepAlive(_)));
                 let Some(outcome) = self.requests.outcome_or_keepalive(is_keepalive).await else {
                     // Reports may be waiting, so this does not show that the worker has sent them all.
-                    return self.keep_alive(joined).await;
+                    return Box::pin(self.keep_alive(joined)).await;
                 };
                 outcome?.map_err(|_| fenced())?;
             }
-            // Requests come first, so that a keepalive never waits for orders.
+            // Requests come first, so that a keepalive waits for few orders.
+            let may_read = joined.steps_before_request == 0 || joined.orders.is_idle();
+            joined.steps_before_request = if may_read {
+                0
+            } else {
+                joined.steps_before_request - 1
+            };
             let request = tokio::select! {
                 biased;
                 () = joined.guard.registration.session_ended.cancelled() => return Err(fenced()),
@@ -223,7 +238,7 @@ impl PoolStream {
                     joined.orders.window.on_sent();
                     return Ok(ResponseKind::Order(probe));
                 }
-                request = self.receive(), if !joined.orders.is_full() => Some(request?),
+                request = self.receive(), if may_read && !joined.orders.is_full() => Some(request?),
                 () = joined.updates.changed() => None,
                 () = std::future::ready(()), if !joined.orders.is_idle() => None,
             };
@@ -271,8 +286,13 @@ impl PoolStream {
         let (id, epoch, worker) = (session.id, session.epoch, session.worker_or_session_id());
         match request {
             RequestKind::KeepAlive(_) => {
-                joined.orders.on_keepalive();
-                self.keep_alive(joined).await.map(Some)
+                // One renewal covers all that have piled up, so that a busy leader catches up.
+                let further = self.requests.take_keepalives(is_keepalive);
+                (0..=further).for_each(|_| joined.orders.on_keepalive());
+                let kept_alive = Box::pin(self.keep_alive(joined)).await?;
+                joined.queued = vec![kept_alive.clone(); further];
+                joined.steps_before_request = STEPS_PER_KEEPALIVE;
+                Ok(Some(kept_alive))
             }
             RequestKind::Report(report) => {
                 let pool = self.pool(id)?;
@@ -302,7 +322,7 @@ impl PoolStream {
                 joined.orders.may_be_drained = true;
                 Ok(None)
             }
-            RequestKind::Close(_) => Err(Ok(close(&self.context, id, epoch).await)),
+            RequestKind::Close(_) => Err(Ok(Box::pin(close(&self.context, id, epoch)).await)),
             RequestKind::Open(_) => Err(malformed(Malformed::new(
                 "open",
                 "was already sent; open another stream for another session",
@@ -347,13 +367,17 @@ impl PoolStream {
 
     /// The current state of the pool, as long as the session is live in it.
     fn pool(&self, session: LeaseId) -> Result<PoolView, StreamEnd> {
-        let local = self
+        let image = self
             .context
             .replica()
-            .read_stale()
+            .stale_image()
             .map_err(|error| Err(status::unavailable(error)))?;
-        local.image.pool_of_session(session).ok_or_else(fenced)
+        image.pool_of_session(session).ok_or_else(fenced)
     }
+}
+
+fn is_keepalive(request: &v1::JoinPoolRequest) -> bool {
+    matches!(request.kind, Some(RequestKind::KeepAlive(_)))
 }
 
 fn fenced() -> StreamEnd {

@@ -16,7 +16,7 @@ use quorate_state::Change;
 use quorate_types::{Epoch, Revision};
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -31,6 +31,9 @@ const KEEPALIVE_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// change all workers may need one. Without this limit, building them would delay Raft's messages for seconds
 /// and cause another election.
 const CONCURRENT_UPDATES_MAX: usize = 1;
+
+/// A defragmentation copies the state without changing it, so the image of an idle cluster would keep the old copy.
+const IMAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) struct StreamRegistry {
     state: Mutex<State>,
@@ -217,9 +220,16 @@ impl StreamRegistry {
         watcher: &mut Watcher,
         image: impl FnOnce() -> Option<StateImage>,
     ) -> Result<(), WatchCancelled> {
-        let mut set = watcher.next().await?;
+        let next = timeout(IMAGE_REFRESH_INTERVAL, watcher.next())
+            .await
+            .ok()
+            .transpose()?;
         // The image is at least as new as any change set that a watcher has received.
         let image = image().ok_or(WatchCancelled::Stopped)?;
+        let Some(mut set) = next else {
+            self.pending_updates.refresh_image(image);
+            return Ok(());
+        };
         let mut updates = Vec::new();
         loop {
             log_health(&image, &set.changes, &self.log);

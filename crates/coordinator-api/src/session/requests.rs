@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::{Mutex, PoisonError};
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use quorate_machine::{Command, Outcome};
@@ -15,6 +16,9 @@ use crate::context::ServiceContext;
 
 /// Beyond this, the stream is not read until the commit has ended.
 const DEFERRED_BYTES_MAX: usize = 4 << 20;
+
+/// Bounds the time for which a flood of keepalives can occupy a thread.
+const KEEPALIVES_TAKEN_MAX: usize = 64;
 
 type Received<T> = Result<Option<T>, Status>;
 
@@ -43,10 +47,27 @@ impl<T: Message> Requests<T> {
     /// The next request in order. Cancel-safe.
     pub(super) async fn message(&mut self) -> Received<T> {
         let Some(received) = self.deferred.pop_front() else {
+            self.deferred.shrink_to_fit();
             return self.stream.message().await;
         };
         self.deferred_bytes -= bytes_of(&received);
         received
+    }
+
+    /// Takes the keepalives that are next in order and have already arrived. Returns their number.
+    pub(super) fn take_keepalives(&mut self, is_keepalive: fn(&T) -> bool) -> usize {
+        let mut count = 0;
+        while count < KEEPALIVES_TAKEN_MAX
+            && let Some(received) = self.message().now_or_never()
+        {
+            if !received.iter().flatten().any(is_keepalive) {
+                self.deferred_bytes += bytes_of(&received);
+                self.deferred.push_front(received);
+                break;
+            }
+            count += 1;
+        }
+        count
     }
 
     /// The commit advances only in [`Self::outcome_or_keepalive`].

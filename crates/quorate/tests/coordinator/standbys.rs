@@ -235,3 +235,54 @@ async fn a_deleted_item_loses_its_copy_and_bad_settings_are_rejected() {
     assert_eq!(malformed_field(&error), "zone");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_item_becomes_ready_while_keepalives_are_always_waiting() {
+    let cluster = Cluster::start(1).await;
+    let pool = cluster.client().pool("p");
+    let mut worker = Worker::join(&cluster, named("a")).await.unwrap();
+    let keepalive = || v1::JoinPoolRequest {
+        kind: Some(RequestKind::KeepAlive(Default::default())),
+    };
+    for _ in 0..500 {
+        worker.requests.send(keepalive()).await.unwrap();
+    }
+    let working = async {
+        loop {
+            match receive(&mut worker.responses).await.kind.unwrap() {
+                ResponseKind::KeptAlive(_) => worker.requests.send(keepalive()).await.unwrap(),
+                ResponseKind::Order(order) => worker.report(&order.key, order.token, State::Ready).await,
+                other => panic!("{other:?}"),
+            }
+        }
+    };
+    let placing = async {
+        pool.put("k", "payload", 1).await.unwrap();
+        WAIT.until("the item is ready", || async {
+            pool.list().await.unwrap()[0].state() == v1::pool_item::State::Ready
+        })
+        .await;
+    };
+    tokio::select! {
+        () = working => {}
+        () = placing => {}
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_of_many_waiting_keepalives_gets_one_response() {
+    let cluster = Cluster::start(1).await;
+    let mut worker = Worker::join(&cluster, named("a")).await.unwrap();
+    let keepalives = std::iter::repeat_n(RequestKind::KeepAlive(Default::default()), 100);
+    for kind in keepalives.chain([RequestKind::Close(Default::default())]) {
+        let request = v1::JoinPoolRequest { kind: Some(kind) };
+        worker.requests.send(request).await.unwrap();
+    }
+    let mut responses = 0;
+    while let Some(ResponseKind::KeptAlive(_)) = receive(&mut worker.responses).await.kind {
+        responses += 1;
+    }
+    assert_eq!(responses, 100);
+    cluster.stop().await;
+}
