@@ -24,8 +24,8 @@ pub struct PlannerState {
     /// Each item of a pool is the only channel of its collection.
     pub(crate) is_pool: bool,
     pub(crate) pauses: Pauses,
-    /// The name, zone and capacity that each worker reported when it opened its current session.
-    pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
+    /// The name, zone and capacity that each worker reported when it opened its current session, by worker id.
+    pub(crate) profiles: Vec<(WorkerId, Arc<WorkerProfile>)>,
     pub(crate) active_moves: BTreeMap<WorkItemId, InFlightMove>,
     /// Assignments whose move was rejected, or failed without a record of where, and when they may move again.
     cooldowns: BTreeMap<WorkItemId, LogTime>,

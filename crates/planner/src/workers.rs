@@ -44,13 +44,19 @@ pub(crate) struct LiveWorker {
     /// Whether a probe is overdue.
     pub(crate) is_silent: bool,
     pub(crate) items_max: u64,
-    loads: BTreeMap<WorkKind, Load>,
+    /// See [`slot`].
+    loads: [Load; WorkKind::ALL.len()],
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Load {
     count: u64,
     weight: u64,
+}
+
+/// The index of a kind's load. Kinds are numbered from 1.
+fn slot(kind: WorkKind) -> usize {
+    kind.number() as usize - 1
 }
 
 /// Every assignment weighs at least 1, or one worker would get all assignments of weight 0.
@@ -60,10 +66,11 @@ fn effective_weight(weight: u64) -> u64 {
 
 impl LiveWorker {
     fn new(worker: &WorkerState, profile: Arc<WorkerProfile>, items_max: u64) -> Self {
-        let load = |load: &quorate_coordinator::WorkLoad| {
+        let mut loads = [Load::default(); WorkKind::ALL.len()];
+        for load in &worker.loads {
             let (count, weight) = (load.count, load.weight.max(load.count));
-            (load.kind, Load { count, weight })
-        };
+            loads[slot(load.kind)] = Load { count, weight };
+        }
         Self {
             id: worker.id,
             kind: worker.kind,
@@ -79,7 +86,7 @@ impl LiveWorker {
             predecessor_had_worked: false,
             is_silent: false,
             items_max,
-            loads: worker.loads.iter().map(load).collect(),
+            loads,
         }
     }
 
@@ -150,20 +157,20 @@ impl LiveWorker {
     }
 
     pub(crate) fn count(&self, kind: WorkKind) -> u64 {
-        self.loads.get(&kind).map_or(0, |load| load.count)
+        self.loads[slot(kind)].count
     }
 
     pub(crate) fn total_count(&self) -> u64 {
-        self.loads.values().map(|load| load.count).sum()
+        self.loads.iter().map(|load| load.count).sum()
     }
 
     pub(crate) fn utilization(&self, kind: WorkKind) -> Utilization {
-        let weight = self.loads.get(&kind).map_or(0, |load| load.weight);
+        let weight = self.loads[slot(kind)].weight;
         Utilization::new(weight, self.profile.capacity(kind))
     }
 
     pub(crate) fn utilization_with(&self, kind: WorkKind, weight: u64) -> Utilization {
-        let current = self.loads.get(&kind).map_or(0, |load| load.weight);
+        let current = self.loads[slot(kind)].weight;
         Utilization::new(
             current.saturating_add(effective_weight(weight)),
             self.profile.capacity(kind),
@@ -171,7 +178,7 @@ impl LiveWorker {
     }
 
     pub(crate) fn utilization_without(&self, kind: WorkKind, weight: u64) -> Utilization {
-        let current = self.loads.get(&kind).map_or(0, |load| load.weight);
+        let current = self.loads[slot(kind)].weight;
         Utilization::new(
             current.saturating_sub(effective_weight(weight)),
             self.profile.capacity(kind),
@@ -226,10 +233,11 @@ fn worst_crashes(image: &CoordinatorState) -> Option<(WorkKind, Crashes)> {
 
 impl Workers {
     pub(crate) fn new(image: &CoordinatorState, now: LogTime, state: &mut PlannerState) -> Self {
-        let (mut live, mut lost) = (Vec::new(), Vec::new());
+        let (mut live, mut lost) = (Vec::with_capacity(state.profiles.len()), Vec::new());
         let policy = image.policy(POOL_KIND);
         let mut has_copies = policy.standbys > 0;
-        let mut profiles = std::mem::take(&mut state.profiles);
+        let mut profiles = std::mem::take(&mut state.profiles).into_iter().peekable();
+        state.profiles.reserve(profiles.len());
         for worker in image.workers() {
             has_copies |= worker.copies > 0;
             let Some(session) = worker.session else {
@@ -242,10 +250,9 @@ impl Workers {
             if worker.disconnected {
                 continue;
             }
-            let cached = profiles
-                .remove(&worker.id)
-                .filter(|profile| profile.session == session);
-            let profile = cached.or_else(|| {
+            while profiles.next_if(|(id, _)| *id < worker.id).is_some() {}
+            let cached = profiles.next_if(|(id, profile)| (*id, profile.session) == (worker.id, session));
+            let profile = cached.map(|(_, profile)| profile).or_else(|| {
                 image
                     .session(session)
                     .map(|session| Arc::new(WorkerProfile::new(session)))
@@ -256,7 +263,7 @@ impl Workers {
                 Arc::clone(&profile),
                 policy.max_items_per_worker.unwrap_or(u64::MAX),
             ));
-            state.profiles.insert(worker.id, profile);
+            state.profiles.push((worker.id, profile));
         }
         let mut workers = Self {
             live,
@@ -328,7 +335,7 @@ impl Workers {
                 .iter()
                 .filter(|worker| worker.accepts(kind) && !may_be_duplicate(worker))
         };
-        let weights = workers().filter_map(|worker| Some(worker.loads.get(&kind)?.weight));
+        let weights = workers().map(|worker| worker.loads[slot(kind)].weight);
         let capacities = workers().map(|worker| worker.profile.capacity(kind));
         let twice_the_mean = Utilization::new(
             weights.fold(0, u64::saturating_add).saturating_mul(2),
@@ -472,7 +479,7 @@ impl Workers {
     fn update_load(&mut self, index: usize, kind: WorkKind, change: impl Fn(&mut Load)) {
         let worker = &mut self.live[index];
         let before = worker.utilization(kind);
-        change(worker.loads.entry(kind).or_default());
+        change(&mut worker.loads[slot(kind)]);
         let after = worker.utilization(kind);
         if let Some(Ranking { all, preferred }) = self.rankings.get_mut(&kind) {
             for ranking in [all, preferred] {
