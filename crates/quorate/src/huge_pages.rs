@@ -16,8 +16,11 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{fs, io, ptr};
 
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// The length of the heap's start. An empty replica's allocations are spread over about 200 MiB.
-const HEAP_START_BYTES: usize = 256 << 20;
+/// The length of the heap's start, within mimalloc's first arena of 1 GiB. Each thread reserves 4 MiB for each size of
+/// large block, so the few temporary buffers of a busy replica are spread over hundreds of MiB.
+const HEAP_START_BYTES: usize = 960 << 20;
+/// The same before Linux 6.1, which takes minutes to convert so much. An empty replica is spread over about 200 MiB.
+const SHORT_HEAP_START_BYTES: usize = 256 << 20;
 /// A region gets a huge page once this much of it is resident.
 const DENSE_PERCENT: usize = 85;
 /// Each excluded region can add two mappings, of which Linux allows 65,530 by default.
@@ -41,7 +44,17 @@ fn excluded() -> MutexGuard<'static, BTreeMap<usize, usize>> {
 pub(crate) fn start_with_small_pages(first_allocation: usize) {
     if cfg!(target_os = "linux") {
         let start = *HEAP_START.get_or_init(|| first_allocation / HUGE_PAGE_BYTES * HUGE_PAGE_BYTES);
-        advise(start, HEAP_START_BYTES, MADV_NOHUGEPAGE);
+        advise(start, heap_start_bytes(), MADV_NOHUGEPAGE);
+    }
+}
+
+fn heap_start_bytes() -> usize {
+    // Safety: the range is empty, so the call only shows whether the kernel knows this advice.
+    let can_collapse = unsafe { libc::madvise(ptr::null_mut(), 0, MADV_COLLAPSE) } == 0;
+    if can_collapse {
+        HEAP_START_BYTES
+    } else {
+        SHORT_HEAP_START_BYTES
     }
 }
 
@@ -90,7 +103,7 @@ fn disable_for_process() -> io::Result<()> {
 /// Lets each region of the heap's start get a huge page once half of it is in use.
 pub(crate) fn track_heap_start() {
     if let Some(&start) = HEAP_START.get().filter(|_| are_enabled()) {
-        excluded().extend(regions(start..start + HEAP_START_BYTES).map(|region| (region, 50)));
+        excluded().extend(regions(start..start + heap_start_bytes()).map(|region| (region, 50)));
     }
 }
 

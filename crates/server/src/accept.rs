@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_host::{Listener, Stream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -87,11 +88,8 @@ pub(crate) async fn accept_with_permits<F>(
             }
             continue;
         };
-        let connection = serve(stream);
-        tasks.spawn(async move {
-            connection.await;
-            drop(permit);
-        });
+        // An async block would have room for two copies of the connection's future.
+        tasks.spawn(serve(stream).map(move |()| drop(permit)));
     }
 }
 
