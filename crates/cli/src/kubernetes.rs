@@ -160,7 +160,6 @@ fn parse_key(text: &str) -> Result<String, String> {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     quorate_kubernetes::set_log(crate::output::print_note);
-    // Install handlers, because PID 1 of a container ignores signals that it does not handle.
     let mut signals = Signals::new()?;
     tokio::select! {
         result = run_command(arguments.command).boxed_local() => result.map_err(to_failure),

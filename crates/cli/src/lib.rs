@@ -41,7 +41,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_config::environment::Environment;
-use quorate_process::{exit, log_queue, signals};
+use quorate_process::{exit, inherited, log_queue, signals};
 use rustix::fs::Mode;
 
 use crate::exit::Failure;
@@ -162,6 +162,7 @@ pub fn main() -> ExitCode {
     if let Some(code) = quorate_supervisor::run_if_watchdog() {
         return code;
     }
+    inherited::end_on_termination_signals();
     let environment = Environment::new(std::env::vars_os());
     let result = parse(&environment).and_then(|subcommand| run(subcommand, &environment));
     if let Some(log) = NonBlockingLog::if_started() {

@@ -61,9 +61,17 @@ pub(crate) struct Output {
 impl Output {
     /// Prints a command's result: `view` as JSON, or the text from `show`.
     pub(crate) fn print<V: Serialize>(&self, view: &V, show: impl FnOnce() -> String) -> Result<(), Failure> {
+        write(&self.render(view, show)?)
+    }
+
+    pub(crate) fn render<V: Serialize>(
+        &self,
+        view: &V,
+        show: impl FnOnce() -> String,
+    ) -> Result<String, Failure> {
         match self.format {
-            Format::Table => write(&show()),
-            Format::Json => write(&json_line(view)?),
+            Format::Table => Ok(show()),
+            Format::Json => json_line(view),
         }
     }
 
@@ -89,11 +97,11 @@ impl Output {
             }
             let row = view(&row?);
             match self.format {
-                Format::Json => write(&json_line(&row)?)?,
+                Format::Json => write_or_stop(&json_line(&row)?)?,
                 Format::Table => table.add_row(row.cells()),
             }
             if table.row_count() == CHUNK_ROWS {
-                write(&table.take_text())?;
+                write_or_stop(&table.take_text())?;
             }
         }
         match self.format {
@@ -108,8 +116,17 @@ pub(crate) fn print_note(text: &str) {
     crate::log_queue::write_line(&format!("quorate: {}", text::escape_control_chars(text)));
 }
 
-/// Writes `lines` to standard output, and flushes it.
+/// Writes `lines` to standard output, and flushes it. A closed pipe changes neither what the command does next, nor its
+/// exit code.
 pub(crate) fn write(lines: &str) -> Result<(), Failure> {
+    match write_or_stop(lines) {
+        Err(Failure::StdoutClosed) => Ok(()),
+        written => written,
+    }
+}
+
+/// Like [`write()`], but a closed pipe ends the command. For long listings and streams of events.
+pub(crate) fn write_or_stop(lines: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(lines.as_bytes())?;
     Ok(stdout.flush()?)

@@ -2,6 +2,7 @@
 
 pub mod exit;
 pub mod flags;
+pub mod inherited;
 pub mod log;
 pub mod log_queue;
 #[cfg(target_os = "linux")]

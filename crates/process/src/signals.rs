@@ -6,6 +6,7 @@ use std::task::Poll;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Failure;
+use crate::inherited::is_hangup_ignored;
 
 const SIGINT: (SignalKind, &str) = (SignalKind::interrupt(), "SIGINT");
 const SIGTERM: (SignalKind, &str) = (SignalKind::terminate(), "SIGTERM");
@@ -17,9 +18,13 @@ const SIGQUIT: (SignalKind, &str) = (SignalKind::quit(), "SIGQUIT");
 pub struct Signals(Vec<(Signal, &'static str)>);
 
 impl Signals {
-    /// Handles SIGINT, SIGTERM, SIGHUP and SIGQUIT.
+    /// Handles SIGINT, SIGTERM, SIGQUIT and, unless it is ignored as under `nohup`, SIGHUP.
     pub fn new() -> Result<Self, Failure> {
-        Self::install(&[SIGINT, SIGTERM, SIGHUP, SIGQUIT])
+        if is_hangup_ignored() {
+            Self::install(&[SIGINT, SIGTERM, SIGQUIT])
+        } else {
+            Self::install(&[SIGINT, SIGTERM, SIGQUIT, SIGHUP])
+        }
     }
 
     /// For a replica, where SIGHUP and SIGQUIT keep their default action.

@@ -1,4 +1,4 @@
-//! Helpers for all benchmark commands: the result flags, progress output and Ctrl-C handling.
+//! Helpers for all benchmark commands: the result flags, progress output and signal handling.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -10,6 +10,8 @@ use quorate_types::format_error_chain;
 
 use crate::about;
 use crate::exit::Failure;
+use crate::output::write;
+use crate::signals::Signals;
 
 /// Options for printing and recording the result.
 #[derive(Debug, Args)]
@@ -52,22 +54,21 @@ impl ResultFlags {
             Output::Table => table,
             Output::Json => lines,
         };
-        // Ignore errors, such as a closed pipe.
-        let _ = std::io::stdout().write_all(text.as_bytes());
-        Ok(())
+        write(&text)
     }
 }
 
 pub(super) async fn run_interruptible<T>(
     benchmark: impl Future<Output = Result<T, BenchError>>,
 ) -> Result<T, Failure> {
+    let mut signals = Signals::new()?;
     tokio::select! {
         report = benchmark => report.map_err(|error| match error {
             BenchError::Usage(line) => Failure::Usage(line),
             error => Failure::Failed(format_error_chain(&error)),
         }),
         // Dropping the benchmark's future stops its cluster.
-        _ = tokio::signal::ctrl_c() => Err(Failure::Failed("interrupted; nothing was recorded".to_owned())),
+        _ = signals.next() => Err(Failure::Failed("interrupted; nothing was recorded".to_owned())),
     }
 }
 

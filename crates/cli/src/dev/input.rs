@@ -1,22 +1,23 @@
 //! Reads the user's input on its own thread: key presses on a terminal, lines otherwise.
 //!
-//! The thread exits soon after [`Input::finish`], even without input. Overlong lines are truncated. When the
-//! queue is full, key presses are dropped, and the line reader blocks.
+//! Overlong lines are truncated. When the queue is full, key presses are dropped, and the line reader blocks.
 
-use std::os::fd::AsFd;
+use std::io::{ErrorKind, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossterm::event::{Event as TerminalEvent, KeyEventKind};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use tokio::sync::mpsc;
 
 use super::command::{self, Command};
+use crate::inherited::fail_background_reads;
 
 const QUEUE_CAPACITY: usize = 64;
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const READ_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const LINE_BYTES_MAX: usize = 1_024;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -30,29 +31,31 @@ pub(super) enum UserInput {
 #[derive(Debug)]
 pub(super) struct Input {
     receiver: mpsc::Receiver<UserInput>,
-    should_stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    /// The thread that reads key presses, and the flag that stops it.
+    key_reader: Option<(JoinHandle<()>, Arc<AtomicBool>)>,
 }
 
 impl Input {
     pub(super) fn key_presses() -> Self {
-        Self::new(read_key_presses)
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&should_stop);
+        let thread = std::thread::spawn(move || read_key_presses(&sender, &flag));
+        Self {
+            receiver,
+            key_reader: Some((thread, should_stop)),
+        }
     }
 
     /// Reads lines from standard input. End of file is not reported, so the cluster outlives a piped script.
     pub(super) fn lines() -> Self {
-        Self::new(read_lines)
-    }
-
-    fn new(read: impl FnOnce(&mpsc::Sender<UserInput>, &AtomicBool) + Send + 'static) -> Self {
+        fail_background_reads();
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let should_stop = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&should_stop);
-        let thread = std::thread::spawn(move || read(&sender, &flag));
+        // The thread is never joined, because a read may block forever.
+        std::thread::spawn(move || read_lines(&sender));
         Self {
             receiver,
-            should_stop,
-            thread: Some(thread),
+            key_reader: None,
         }
     }
 
@@ -64,11 +67,10 @@ impl Input {
         }
     }
 
-    /// Stops and joins the thread.
-    pub(super) fn finish(mut self) {
-        self.should_stop.store(true, Ordering::Release);
-        self.receiver.close();
-        if let Some(thread) = self.thread.take() {
+    /// Stops reading key presses, so that the terminal can be restored.
+    pub(super) fn finish(self) {
+        if let Some((thread, should_stop)) = self.key_reader {
+            should_stop.store(true, Ordering::Release);
             // The panic hook has already reported any panic.
             let _ = thread.join();
         }
@@ -96,25 +98,16 @@ fn read_key_presses(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) 
     }
 }
 
-fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
-    let stdin = std::io::stdin();
+fn read_lines(sender: &mpsc::Sender<UserInput>) {
     let mut lines = LineSplitter::default();
     let mut bytes = [0; 4_096];
-    let wait = Timespec {
-        tv_sec: 0,
-        tv_nsec: i64::from(STOP_CHECK_INTERVAL.subsec_nanos()),
-    };
-    while !should_stop.load(Ordering::Acquire) {
-        // Poll first, because a blocking read could not be interrupted.
-        match poll(&mut [PollFd::new(&stdin.as_fd(), PollFlags::IN)], Some(&wait)) {
-            Ok(0) | Err(rustix::io::Errno::INTR) => continue,
-            Ok(_) => {}
-            Err(_) => return,
-        }
-        // Bypass the standard library's buffer, whose contents `poll` cannot see.
-        let read = match rustix::io::read(&stdin, &mut bytes) {
+    loop {
+        let read = match std::io::stdin().read(&mut bytes) {
             Ok(read) => read,
-            Err(rustix::io::Errno::INTR) => continue,
+            Err(error) if is_temporary(&error) => {
+                std::thread::sleep(READ_RETRY_INTERVAL);
+                continue;
+            }
             Err(_) => return,
         };
         let complete = if read == 0 {
@@ -136,6 +129,12 @@ fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
             return;
         }
     }
+}
+
+/// A read of the terminal fails with `EIO` while this process is in the background, until the user types `fg`.
+fn is_temporary(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock)
+        || Errno::from_io_error(error) == Some(Errno::IO)
 }
 
 #[derive(Debug, Default)]

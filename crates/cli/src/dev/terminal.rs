@@ -16,14 +16,15 @@ use crossterm::{execute, queue};
 
 use super::event::Style;
 use super::screen::Line;
+use crate::inherited::is_in_background;
 
 const FALLBACK_SIZE: (u16, u16) = (80, 24);
 
 static IS_RAW_MODE: AtomicBool = AtomicBool::new(false);
 
-/// Whether both standard input and standard output are terminals.
+/// Whether both standard input and standard output are terminals, and this process may use them.
 pub(super) fn is_attached() -> bool {
-    io::stdin().is_terminal() && io::stdout().is_terminal()
+    io::stdin().is_terminal() && io::stdout().is_terminal() && !is_in_background()
 }
 
 pub(super) fn size() -> (usize, usize) {

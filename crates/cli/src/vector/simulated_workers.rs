@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
+use crate::output::write_or_stop;
 use crate::serve::raise_open_files_limit;
 use crate::signals::Signals;
 use line::EventLine;
@@ -136,7 +137,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         })
         .buffer_unordered(OPEN_CONCURRENCY);
     let mut starting = Box::pin(starting);
-    let print = |line: EventLine| output.print(&line, || line.text());
+    let print = |line: EventLine| write_or_stop(&output.render(&line, || line.text())?);
     let mut is_stopping = loop {
         tokio::select! {
             started = starting.next() => match started {

@@ -1,7 +1,7 @@
 //! `quorate watch`: prints changes as they happen, one per line.
 //!
-//! Each change is printed once and in order, even across failovers. The command exits cleanly on Ctrl-C,
-//! after `--limit` events, and when its output pipe is closed, even while idle. Like the Watch RPC, it
+//! Each change is printed once and in order, even across failovers. The command exits cleanly after `--limit`
+//! events or else on Ctrl-C, and when its output pipe is closed, even while idle. Like the Watch RPC, it
 //! filters only by the kind of resource.
 
 mod lines;
@@ -103,8 +103,8 @@ async fn watch(arguments: &Arguments, client: &Client) -> Result<(), Failure> {
     let (lines, writer_thread) = spawn_writer();
     let result = tokio::select! {
         result = forward(arguments, watch, lines) => result,
-        // The writer may be blocked on a full pipe, so do not join it.
-        interrupted = ctrl_c() => return Ok(interrupted?),
+        // Ctrl-C is the normal end only without a limit. The writer may be blocked on a full pipe, so do not join it.
+        interrupted = ctrl_c(), if arguments.limit.is_none() => return Ok(interrupted?),
         () = pipe::closed_by_reader(io::stdout()) => return Err(Failure::StdoutClosed),
     };
     match result {
@@ -159,7 +159,7 @@ fn spawn_writer() -> (mpsc::Sender<String>, thread::JoinHandle<Result<(), Failur
     let (lines, mut queue) = mpsc::channel::<String>(QUEUED_LINES_MAX);
     let writer_thread = thread::spawn(move || {
         while let Some(text) = queue.blocking_recv() {
-            output::write(&text)?;
+            output::write_or_stop(&text)?;
         }
         Ok(())
     });

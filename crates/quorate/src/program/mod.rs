@@ -5,14 +5,13 @@ pub(crate) mod run;
 pub(crate) mod serve;
 pub(crate) mod stderr;
 
-use std::io::Write as _;
+use std::io::{self, Write as _};
 
 use clap::Parser;
 use quorate_process::exit::Failure;
 use quorate_process::signals::Signals;
 
 use crate::coordinator::Builder;
-use crate::leader_task::TaskError;
 use local_cluster::LocalCluster;
 use serve::ServeArgs;
 
@@ -46,21 +45,22 @@ impl Program {
             Self::Serve(arguments) => arguments.run(configure),
             Self::Dev { port } => match dev(port) {
                 Ok(()) => std::process::exit(0),
-                Err(error) => serve::exit(&Failure::Failed(quorate_types::format_error_chain(&*error))),
+                Err(failure) => serve::exit(&failure),
             },
         }
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn dev(port: u16) -> Result<(), TaskError> {
-    let (mut signals, program) = (Signals::new()?, std::env::current_exe()?);
+async fn dev(port: u16) -> Result<(), Failure> {
+    let failed = |error: io::Error| Failure::Failed(quorate_types::format_error_chain(&error));
+    let (mut signals, program) = (Signals::new()?, std::env::current_exe().map_err(failed)?);
     let cluster = tokio::select! {
-        cluster = LocalCluster::start(&program) => cluster?,
+        cluster = LocalCluster::start(&program) => cluster.map_err(failed)?,
         _ = signals.next() => return Ok(()),
     };
-    let balancer = cluster.balancer(port).await?;
-    let mut out = std::io::stdout();
+    let balancer = cluster.balancer(port).await.map_err(failed)?;
+    let mut out = io::stdout();
     cluster.describe(&mut out)?;
     let (clients, console) = (balancer.client_address(), balancer.console_address());
     writeln!(out, "any running replica: {clients}, console http://{console}/")?;

@@ -7,7 +7,7 @@ use quorate_config::environment::Environment;
 use quorate_process::exit::Failure;
 use quorate_process::flags::SettingFlags;
 use quorate_process::log_queue::NonBlockingLog;
-use quorate_process::{log, setup};
+use quorate_process::{inherited, log, setup};
 use tokio::runtime::Runtime;
 
 use super::run::{run, to_failure};
@@ -38,6 +38,7 @@ impl ServeArgs {
     ///
     /// Call this outside any runtime. Unless `auto_compaction_retention` is set, one minute of history is kept.
     pub fn run(self, configure: impl FnOnce(Builder) -> Builder) -> ! {
+        inherited::end_on_termination_signals();
         let started = self.start_process(&Environment::new(std::env::vars_os()), PROGRAM_RETENTION);
         let (settings, log) = started.unwrap_or_else(|failure| exit(&failure));
         if settings.memory_holder == Some(true) {

@@ -23,7 +23,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Must be polled on the main thread.
 pub async fn run_roles(load: SettingsLoader<Vec<Settings>>) -> Result<u8, Error> {
     let failed = |error: io::Error| Error::Setup(format!("cannot supervise processes: {error}"));
-    let mut signals = Signals::install().map_err(failed)?;
+    let mut signals = Signals::install_for_reload().map_err(failed)?;
     let mut exits = unix::signal(SignalKind::child()).map_err(failed)?;
     let mut manager = Manager {
         arguments: env::args_os().skip(1).collect(),

@@ -42,7 +42,11 @@ pub fn run(
         None => Span::none(),
     };
     async move {
-        let signals = Signals::install().map_err(setup_error("install signal handlers"))?;
+        let signals = match reload {
+            Some(_) => Signals::install_for_reload(),
+            None => Signals::install(),
+        };
+        let signals = signals.map_err(setup_error("install signal handlers"))?;
         // Checks the connection settings before anything is changed.
         let connection = Connection::new(connect)?;
         let children = Children::new().map_err(setup_error("supervise processes through /proc"))?;

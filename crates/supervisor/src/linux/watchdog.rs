@@ -4,7 +4,7 @@
 //! the service runs, because a write to standard error can block.
 
 use std::env;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub fn run_if_watchdog() -> Option<ExitCode> {
     match run() {
         Ok(()) => Some(ExitCode::SUCCESS),
         Err(error) => {
-            eprintln!("{WATCHDOG_NAME}: {error}");
+            let _ = writeln!(io::stderr(), "{WATCHDOG_NAME}: {error}");
             Some(ExitCode::FAILURE)
         }
     }
