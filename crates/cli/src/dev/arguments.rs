@@ -10,7 +10,7 @@ const WORKERS_MAX: u16 = 1_000;
 
 const AFTER_HELP: &str = "\
 The replicas are child processes on loopback ports, and stop with this command. On a terminal it shows a live screen.
-Otherwise, or with --plain, it prints events as lines and reads commands from standard input:
+Otherwise, in the background or with --plain, it prints events as lines and reads commands from standard input:
 kill a, kill leader, pause b, resume b, stop c, start c, transfer [b], status, help, quit.";
 
 #[derive(Debug, Clone, clap::Args)]
@@ -31,13 +31,22 @@ pub(crate) struct Arguments {
     pub(super) profile: Profile,
     /// How many simulated workers to run: 0 to 1000
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(0..=i64::from(WORKERS_MAX)))]
-    pub(super) workers: u16,
+    workers: u16,
+    /// Run an idle cluster to develop against: no simulated workers, collections or load
+    #[arg(long, conflicts_with = "workers")]
+    pub(super) empty: bool,
     /// Print lines instead of showing a live screen, even on a terminal
     #[arg(long)]
     pub(super) plain: bool,
     /// Keep the temporary directory on exit
     #[arg(long, conflicts_with = "dir")]
     pub(super) keep: bool,
+}
+
+impl Arguments {
+    pub(super) fn worker_count(&self) -> usize {
+        if self.empty { 0 } else { usize::from(self.workers) }
+    }
 }
 
 fn replicas(text: &str) -> Result<usize, String> {
@@ -89,6 +98,7 @@ mod tests {
             ("--workers 1001", "1001 is not in 0..=1000"),
             ("--workers -1", "unexpected argument"),
             ("--keep --dir x", "cannot be used with"),
+            ("--empty --workers 2", "cannot be used with"),
             ("--nonsense", "unexpected argument"),
             ("stray", "unexpected argument"),
         ];

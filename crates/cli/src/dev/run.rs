@@ -23,6 +23,7 @@ use super::input::UserInput;
 use super::monotonic_time::MonotonicTime;
 use super::poll::{self, EventSender, emit};
 use super::process_control::ProcessControl;
+use super::screen::{EMPTY_HINT, NO_LOAD};
 use super::state::{self, Settings, State};
 use super::ui::{self, Ui};
 use super::workload::{catalog, reads, rows, workers, writes};
@@ -54,7 +55,8 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
         started_at: MonotonicTime::now(),
         profile: arguments.profile.to_string(),
         directory: dir.path().display().to_string(),
-        workers: usize::from(arguments.workers),
+        workers: arguments.worker_count(),
+        has_load: !arguments.empty,
     });
     let result = run_cluster(arguments, port, &dir, &mut ui, &mut state, &mut signals).await;
     let kept = (!dir.is_temporary()).then(|| dir.path().display().to_string());
@@ -112,7 +114,7 @@ async fn run_cluster(
         .map_err(|error| local_failure(&error))?;
     let result = Balancer::start(&cluster, port)
         .await
-        .and_then(|balancer| Runner::new(&cluster, balancer, usize::from(arguments.workers), ui, state))
+        .and_then(|balancer| Runner::new(&cluster, balancer, arguments.worker_count(), ui, state))
         .map_err(|error| local_failure(&error));
     let result = match result {
         Ok(runner) => runner.run(signals, !dir.is_temporary()).await,
@@ -254,7 +256,13 @@ impl<'a> Runner<'a> {
         let mut ticker = interval(REFRESH_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
-        let mut prepare = Box::pin(prepare(self.cluster, self.client.clone(), self.events.clone()));
+        let has_load = self.state.settings.has_load;
+        let mut prepare = Box::pin(prepare(
+            self.cluster,
+            self.client.clone(),
+            self.events.clone(),
+            has_load,
+        ));
         let mut is_ready = false;
         while !self.ui.is_closed() {
             tokio::select! {
@@ -273,7 +281,11 @@ impl<'a> Runner<'a> {
                     self.ui.print_messages(self.state);
                 }
                 prepared = &mut prepare, if !is_ready => {
-                    self.start_load(prepared?);
+                    match prepared? {
+                        Some(catalog_summary) => self.start_load(catalog_summary),
+                        None => self.add_message(Style::Dim, NO_LOAD.to_owned()),
+                    }
+                    self.announce_running();
                     is_ready = true;
                 }
                 _ = ticker.tick() => {
@@ -291,6 +303,7 @@ impl<'a> Runner<'a> {
     /// Starts the workers and the load, once the cluster is ready and has its catalog.
     fn start_load(&mut self, catalog_summary: String) {
         self.add_message(Style::Dim, catalog_summary);
+        self.add_message(Style::Dim, format!("simulated load is on; {EMPTY_HINT}"));
         for number in 0..self.worker_count {
             let control = self.control.subscribe();
             self.workers.spawn(workers::run(
@@ -308,6 +321,9 @@ impl<'a> Runner<'a> {
             self.tasks
                 .spawn(rows::run(self.load_client.clone(), self.events.clone()));
         }
+    }
+
+    fn announce_running(&mut self) {
         let seeds = self.cluster.seeds().join(",");
         let (clients, console) = (self.balancer.client_address(), self.balancer.console_address());
         let text = format!("any running replica: clients {clients}, console http://{console}/");
@@ -416,12 +432,20 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Waits until the cluster is ready, creates the demo catalog, and returns a summary of it.
-async fn prepare(cluster: &Cluster, client: Client, events: EventSender) -> Result<String, Failure> {
+/// Waits until the cluster is ready. If it gets load, creates the demo catalog, and returns a summary of it.
+async fn prepare(
+    cluster: &Cluster,
+    client: Client,
+    events: EventSender,
+    has_load: bool,
+) -> Result<Option<String>, Failure> {
     cluster
         .ready(READY_TIMEOUT)
         .await
         .map_err(|error| local_failure(&error))?;
+    if !has_load {
+        return Ok(None);
+    }
     emit(
         &events,
         Event::Stage(Stage::Starting("creating the demo catalog".to_owned())),
@@ -429,7 +453,9 @@ async fn prepare(cluster: &Cluster, client: Client, events: EventSender) -> Resu
     .await;
     let client = client.with_deadline(READY_TIMEOUT);
     let created = catalog::create(&client).await;
-    created.map_err(|error| Failure::Failed(format!("cannot create the demo catalog: {error}")))
+    created
+        .map(Some)
+        .map_err(|error| Failure::Failed(format!("cannot create the demo catalog: {error}")))
 }
 
 fn set_stage(ui: &mut Ui, state: &mut State, stage: Stage) {

@@ -26,6 +26,8 @@ const ABBREVIATIONS: [(&str, &str); 6] = [
     ("acknowledged", "ack"),
 ];
 const KEY_HELP: &str = "1-5:pick k:kill K:leader w:worker s:pause c:resume t:stop r:start l:lead q:quit";
+pub(super) const EMPTY_HINT: &str = "use --empty for an idle cluster";
+pub(super) const NO_LOAD: &str = "no simulated workers, collections or load (--empty)";
 
 pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     let mut lines = header(state);
@@ -37,8 +39,7 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     lines.extend(table::table(state, width, true));
     lines.extend(selected(state));
     lines.push(warnings(state));
-    lines.extend(load(state));
-    lines.push(assignments(state, width));
+    lines.extend(load(state, width));
     lines.push(Line::default());
     lines.extend(failover(state, width));
     lines.push(Line::default());
@@ -67,8 +68,7 @@ pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
         lines.push(Line::new(Style::Bad, lost.with_command()));
     }
     lines.extend(table::table(state, width, false));
-    lines.extend(load(state));
-    lines.push(assignments(state, width));
+    lines.extend(load(state, width));
     lines.extend(failover(state, usize::MAX));
     lines.extend(Some(warnings(state)).filter(|line| line.width() > 0));
     lines
@@ -170,8 +170,11 @@ fn warnings(state: &State) -> Line {
     }
 }
 
-/// Renders the session, write and read counters. A session in jeopardy is unconfirmed, and may expire.
-fn load(state: &State) -> Vec<Line> {
+/// Renders the simulated sessions, writes, reads and assignments. A session in jeopardy is unconfirmed, and may expire.
+fn load(state: &State, width: usize) -> Vec<Line> {
+    if !state.settings.has_load {
+        return vec![Line::new(Style::Dim, NO_LOAD)];
+    }
     let (counts, fenced_total) = (state.workers.counts(), state.workers.fenced_total);
     let if_nonzero = |number: usize, style| if number > 0 { style } else { Style::Plain };
     let workers = Line::new(Style::Dim, "SESSIONS ")
@@ -216,8 +219,9 @@ fn load(state: &State) -> Vec<Line> {
         .span(
             failed(load.reads_failed),
             format!("  failed {}", format_count(load.reads_failed)),
-        );
-    vec![workers, writes, reads]
+        )
+        .span(Style::Dim, format!("  ({EMPTY_HINT})"));
+    vec![workers, writes, reads, assignments(state, width)]
 }
 
 /// Lists as many workers as fit, each with its assignment counts as `CHANNELS+SEGMENTS`. For an index node,

@@ -13,6 +13,7 @@ fn state(replicas: usize) -> State {
         profile: "zone".to_owned(),
         directory: "/tmp/quorate-dev-Abc123".to_owned(),
         workers: 4,
+        has_load: true,
     });
     state.console_address = "127.0.0.1:15007".to_owned();
     let names = ["a", "b", "c", "d", "e"];
@@ -132,7 +133,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
         "",
         "SESSIONS Ready 3 of 4  Jeopardy 1  Fenced 0  Connecting 0  (fenced so far 0)",
         "WRITES   acknowledged 202  failed 0  waiting 0  100/s  last 987 ms ago",
-        "READS    completed 0  failed 0",
+        "READS    completed 0  failed 0  (use --empty for an idle cluster)",
         "WORK     data-1 7  index-1 2  query-1 7+24",
         "",
         "LAST FAILOVER a -> b  term 2  crash, election 8.1 ms  989 ms ago",
@@ -147,6 +148,22 @@ fn a_screen_of_three_replicas_at_80_columns() {
     assert_eq!(lines.len(), 24);
     assert_eq!(lines[23], KEY_HELP, "the key help fits on the last line");
     assert!(KEY_HELP.contains("s:pause c:resume t:stop"));
+}
+
+#[test]
+fn an_empty_cluster_shows_no_counters_and_waits_for_no_write_after_a_failover() {
+    let mut state = state(3);
+    state.settings.has_load = false;
+    state.apply(ms(500), leader_event(1, 1));
+    state.apply(ms(600), Event::Stage(Stage::Running));
+    state.apply(ms(61_011), leader_event(2, 2));
+    state.apply(ms(61_990), status(2, v1::Role::Leader, 10));
+    let text = rendered(&state, 80, 24).join("\n");
+    assert!(text.contains(NO_LOAD) && !text.contains("WRITES"), "{text}");
+    assert!(
+        text.contains("failover a -> b, term 2, crash: the outage is not measured"),
+        "{text}"
+    );
 }
 
 #[test]

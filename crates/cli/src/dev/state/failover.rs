@@ -37,6 +37,8 @@ pub(in crate::dev) struct Failover {
     pub(in crate::dev) finalized_at: Option<MonotonicTime>,
     pub(super) sessions_lost_before: u64,
     pub(in crate::dev) sessions_lost: u64,
+    /// Without simulated writes, there is no outage to measure.
+    pub(super) has_load: bool,
     /// The leader changed again before this failover was finalized.
     superseded: bool,
     /// Only outages that end after this time count.
@@ -83,6 +85,7 @@ impl Failover {
             finalized_at: None,
             sessions_lost_before: 0,
             sessions_lost: 0,
+            has_load: true,
             superseded: false,
             window_start: earliest.max(previous_finalized_at.unwrap_or_default()),
         }
@@ -98,7 +101,8 @@ impl Failover {
             .last_acknowledged
             .is_some_and(|last| last > self.leader_seen_at);
         let is_reported = self.election.is_some() || elapsed >= ELECTION_REPORT_TIMEOUT;
-        if (acknowledged && is_reported && elapsed >= FINALIZE_DELAY_MIN) || elapsed >= FINALIZE_TIMEOUT {
+        let is_measured = acknowledged || !self.has_load;
+        if (is_measured && is_reported && elapsed >= FINALIZE_DELAY_MIN) || elapsed >= FINALIZE_TIMEOUT {
             self.finalize(now, load);
             return true;
         }
@@ -138,6 +142,7 @@ impl Failover {
                 "clients waited {} between two acknowledged writes",
                 format_duration(outage.length)
             ),
+            (None, _) if !self.has_load => "the outage is not measured with --empty".to_owned(),
             (None, None) => "measuring how long clients wait".to_owned(),
             (None, Some(_)) if self.superseded => "the leader changed again before writes resumed".to_owned(),
             (None, Some(_)) => "no writes were acknowledged around this time".to_owned(),

@@ -46,6 +46,8 @@ pub(super) struct Settings {
     pub(super) profile: String,
     pub(super) directory: String,
     pub(super) workers: usize,
+    /// False with `--empty`.
+    pub(super) has_load: bool,
 }
 
 /// Everything that `quorate dev` displays.
@@ -384,6 +386,7 @@ impl State {
             .map(|(acted_at, _, action)| (acted_at, action));
         let mut failover = Failover::new(last.node, new, at, cause, previous_finalized_at);
         failover.sessions_lost_before = self.workers.fenced_total;
+        failover.has_load = self.settings.has_load;
         self.failover = Some(failover);
         self.failover_count += 1;
         let (name, was) = (self.name_of(new.node), self.name_of(last.node));

@@ -18,6 +18,7 @@ fn cluster(workers: usize) -> State {
         profile: "zone".to_owned(),
         directory: "/tmp/x".to_owned(),
         workers,
+        has_load: true,
     };
     let mut state = State::new(settings);
     state.set_replicas((1..=3).map(replica_info));

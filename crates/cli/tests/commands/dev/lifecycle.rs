@@ -3,6 +3,7 @@
 use rustix::process::Signal;
 
 use super::process::{DevProcess, dir_entries, running_pids};
+use crate::test_cluster::run_quorate;
 
 #[test]
 fn quit_leaves_no_process_and_no_directory() {
@@ -14,6 +15,7 @@ fn quit_leaves_no_process_and_no_directory() {
         "console http://127.0.0.1:",
         "leader ",
         "demo catalog: database demo with 3 collections",
+        "use --empty for an idle cluster",
         "etcd endpoints 127.0.0.1:",
         "quorate status --seeds 127.0.0.1:",
     ] {
@@ -21,6 +23,28 @@ fn quit_leaves_no_process_and_no_directory() {
     }
     dev.wait_for("all 8 workers have their sessions");
     assert_eq!(dir_entries(dev.temp_dir.path()).len(), 1);
+    dev.send_line("quit");
+    dev.assert_clean_exit();
+}
+
+#[test]
+fn an_empty_cluster_has_no_data_and_gets_no_writes() {
+    let mut dev = DevProcess::start(&["--empty"]);
+    dev.wait_for("no simulated workers, collections or load");
+    let line = dev.wait_for("  seeds ");
+    let seeds = line.rsplit(' ').next().unwrap();
+    dev.wait_for("running; try");
+    dev.send_line("kill leader");
+    dev.wait_for("the outage is not measured with --empty");
+    let rows = |command: &[&str]| {
+        let output =
+            run_quorate(&[command, &["--seeds", seeds, "-o", "json", "--deadline-ms", "60s"]].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.out
+    };
+    assert_eq!(rows(&["sessions", "list"]), "");
+    // Only the default database. The simulated load needs the demo database.
+    assert_eq!(rows(&["catalog", "database", "list"]).lines().count(), 1);
     dev.send_line("quit");
     dev.assert_clean_exit();
 }
