@@ -8,7 +8,7 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::test_cluster::{CommandOutput, TestCluster, file_names, run, run_quorate};
+use crate::test_cluster::{CommandOutput, TestCluster, file_names, run, run_quorate, run_with_closed_output};
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -99,4 +99,16 @@ async fn a_link_is_followed_and_kept() {
     let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     let line = cluster.fails(&["snapshot", "save", text(&socket), "--force"]);
     assert!(line.contains("neither a file nor a pipe"), "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_backups_are_deleted_even_if_the_output_is_closed() {
+    let cluster = TestCluster::start(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let old = directory.path().join("quorate-20200101T000000Z.snap");
+    fs::write(&old, "").unwrap();
+    let saved =
+        run_with_closed_output(cluster.command(&["snapshot", "save", text(directory.path()), "--keep", "1"]));
+    assert!(saved.code == Some(0) && !old.exists(), "{saved:?}");
+    assert_eq!(file_names(directory.path()).len(), 1);
 }

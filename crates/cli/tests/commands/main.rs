@@ -25,6 +25,7 @@ mod run;
 mod segment;
 mod sessions;
 mod sick_workers;
+mod signals;
 mod snapshot;
 mod status;
 mod test_cluster;

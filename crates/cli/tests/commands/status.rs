@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::test_cluster::{TestCluster, quorate, run};
+use crate::test_cluster::{TestCluster, quorate, run, run_with_closed_output};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_replica_is_shown_dead_or_alive() {
@@ -94,6 +94,7 @@ async fn every_replica_is_shown_dead_or_alive() {
     assert!(output.err.contains("no leader"), "{}", output.err);
     assert_fits_80_columns(&output.out);
     assert_eq!(output.out.matches("unreachable").count(), 2, "{}", output.out);
+    run_with_closed_output(cluster.command(&arguments)).assert_failed(3, &arguments);
     let arguments = ["leader", "show", "--deadline-ms", "500"];
     cluster.run(&arguments).assert_failed(3, &arguments);
     let stale = cluster.run(&["catalog", "collection", "has", "books", "--stale"]);

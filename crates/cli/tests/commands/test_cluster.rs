@@ -1,11 +1,13 @@
 //! Test helpers that start a cluster of real replicas, and run `quorate` commands against it.
 
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use quorate_local::{Cluster, ClusterConfig};
 use quorate_wait::Wait;
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -126,6 +128,25 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
         .env_remove("QUORATE_PASSWORD_FILE")
         .stdin(Stdio::null());
     command
+}
+
+/// Sets what the command inherits. A test that sends SIGHUP needs this, because the tests may run under `nohup`.
+#[allow(unsafe_code, reason = "the standard library cannot set a signal's action")]
+pub(crate) fn set_signal_action(command: &mut Command, signal: Signal, action: libc::sighandler_t) {
+    // Safety: the closure only makes a system call.
+    unsafe {
+        command.pre_exec(move || {
+            libc::signal(signal.as_raw(), action);
+            Ok(())
+        });
+    }
+}
+
+/// Runs a command whose standard output is a pipe without a reader.
+pub(crate) fn run_with_closed_output(mut command: Command) -> CommandOutput {
+    let (_, closed) = std::io::pipe().unwrap();
+    command.stdout(closed);
+    run(command)
 }
 
 pub(crate) fn run(mut command: Command) -> CommandOutput {

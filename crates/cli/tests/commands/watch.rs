@@ -129,6 +129,15 @@ async fn closed_pipe_ends_an_idle_watch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn ctrl_c_before_the_limit_is_no_success() {
+    let cluster = TestCluster::start(1).await;
+    let mut watch = WatchProcess::start(&cluster, &["--with-state", "--limit", "100"]);
+    while !watch.line().ends_with("synced\n") {}
+    watch.interrupt();
+    assert_eq!(watch.wait_for_exit(), (None, String::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_ends_a_watch_whose_pipe_is_full() {
     let cluster = TestCluster::start(1).await;
     // More output than the pipe (64 KiB) and the output queue can hold.

@@ -19,6 +19,7 @@ mod operator;
 mod overload;
 mod own_process;
 mod pool_items;
+mod program;
 mod read_tables;
 mod restore;
 mod services;

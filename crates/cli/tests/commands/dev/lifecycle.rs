@@ -59,6 +59,16 @@ fn signals_leave_no_process_and_no_directory() {
 }
 
 #[test]
+fn a_hangup_does_not_stop_the_cluster_under_nohup() {
+    let mut dev = DevProcess::with_hangup_action(&["--replicas", "1", "--workers", "1"], libc::SIG_IGN);
+    dev.wait_for("started, pid");
+    dev.signal(Signal::HUP);
+    dev.wait_for("all 1 workers have their sessions");
+    dev.send_line("quit");
+    dev.assert_clean_exit();
+}
+
+#[test]
 fn a_signal_during_startup_leaves_no_process_and_no_directory() {
     let mut dev = DevProcess::start(&[]);
     dev.wait_for("started, pid");

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::test_cluster::set_signal_action;
+
 /// Far longer than any step takes, so that a hang fails the test.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -22,8 +24,14 @@ pub struct DevProcess {
 
 impl DevProcess {
     pub fn start(flags: &[&str]) -> Self {
+        Self::with_hangup_action(flags, libc::SIG_DFL)
+    }
+
+    pub fn with_hangup_action(flags: &[&str], action: libc::sighandler_t) -> Self {
         let temp_dir = tempfile::tempdir().unwrap();
-        let mut child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        set_signal_action(&mut command, Signal::HUP, action);
+        let mut child = command
             // Tests run in parallel, so they must not compete for port 2379.
             .args(["dev", "--plain", "--port", "0"])
             .args(flags)

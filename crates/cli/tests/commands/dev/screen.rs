@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use rustix::pty::{grantpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use super::process::dir_entries;
+use crate::test_cluster::WAIT;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -28,6 +30,30 @@ struct DevTerminal {
 
 impl DevTerminal {
     fn start(flags: &[&str]) -> Self {
+        Self::start_with(Command::new(env!("CARGO_BIN_EXE_quorate")), flags)
+    }
+
+    /// Starts the command as a background job of a shell, which runs `fg` once `trigger` exists.
+    #[allow(unsafe_code, reason = "the standard library cannot start a session")]
+    fn start_in_background(flags: &[&str], trigger: &std::path::Path) -> Self {
+        let script = r#"set -m; "$@" & until [ -e "$0" ]; do sleep 0.1; done; fg %1"#;
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", script])
+            .arg(trigger)
+            .arg(env!("CARGO_BIN_EXE_quorate"));
+        let stdin = std::io::stdin();
+        // Safety: the closure only makes system calls.
+        unsafe {
+            shell.pre_exec(move || {
+                rustix::process::setsid()?;
+                Ok(rustix::process::ioctl_tiocsctty(&stdin)?)
+            });
+        }
+        Self::start_with(shell, flags)
+    }
+
+    fn start_with(mut command: Command, flags: &[&str]) -> Self {
         let temp_dir = tempfile::tempdir().unwrap();
         // On macOS, `openpt` has no `CLOEXEC`.
         let access = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
@@ -48,7 +74,7 @@ impl DevTerminal {
         )
         .unwrap();
         let io = || Stdio::from(terminal.try_clone().unwrap());
-        let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let child = command
             .args(["dev", "--port", "0"])
             .args(flags)
             .env("TMPDIR", temp_dir.path())
@@ -250,4 +276,18 @@ fn the_suggested_keys_restore_the_quorum_after_two_leaders_were_killed() {
     }
     screen.press("q");
     screen.assert_clean_exit();
+}
+
+#[test]
+fn a_background_job_runs_and_reads_its_input_only_after_fg() {
+    let directory = tempfile::tempdir().unwrap();
+    let trigger = directory.path().join("fg");
+    let mut job = DevTerminal::start_in_background(&["--empty", "--replicas", "1"], &trigger);
+    job.press("quit\n");
+    job.wait_for("running; try");
+    assert!(is_cooked_mode(&job.terminal));
+    File::create(&trigger).unwrap();
+    let status = WAIT.block_until("the exit", || job.child.try_wait().unwrap());
+    assert_eq!(status.code(), Some(0));
+    assert_eq!(dir_entries(job.temp_dir.path()).len(), 0);
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::scenario::{Candidate, Scenario, WAIT, run_scenarios};
-use crate::test_cluster::{quorate, run_quorate};
+use crate::test_cluster::{quorate, run_quorate, set_signal_action};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_restarts_only_the_roles_that_changed() {
@@ -34,6 +34,8 @@ fn start(scenario: &Scenario<'_>, more: &[&str]) -> Candidate {
     let seeds = scenario.cluster.local.seeds().join(",");
     let mut command = quorate(&["run", "--config", "roles.toml", "--name", "a", "--seeds", &seeds]);
     command.args(more).current_dir(scenario.path("")).process_group(0);
+    // A reload works even under `nohup`.
+    set_signal_action(&mut command, Signal::HUP, libc::SIG_IGN);
     scenario.spawn("a", command)
 }
 

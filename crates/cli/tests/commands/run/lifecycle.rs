@@ -11,13 +11,14 @@ use rustix::process::Signal;
 
 use super::scenario::{Scenario, WAIT, run_scenarios};
 use crate::auth::enable_auth;
-use crate::test_cluster::{TIMEOUT, TestCluster, run, run_quorate, words};
+use crate::test_cluster::{TIMEOUT, TestCluster, run, run_quorate, set_signal_action, words};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signals_and_exit_codes_pass_through() {
     run_scenarios(&[
         ("exit-codes", exit_codes),
         ("signals", signals),
+        ("nohup", nohup),
         ("stop-timeout", stop_timeout),
         ("backoff", backoff),
         ("preemption", preemption),
@@ -49,6 +50,17 @@ fn signals(scenario: &Scenario<'_>) {
     a.signal(Signal::HUP);
     scenario.wait_for_event("reload");
     a.signal(Signal::INT);
+    assert_eq!(a.exit_code(), Some(42));
+}
+
+fn nohup(scenario: &Scenario<'_>) {
+    let script = "trap 'exit 42' TERM; kill -HUP $$; echo survived >>events; while :; do sleep 0.1; done";
+    let mut command = scenario.command("a", &["--restart", "never", "--", "sh", "-c", script]);
+    set_signal_action(&mut command, Signal::HUP, libc::SIG_IGN);
+    let mut a = scenario.spawn("a", command);
+    scenario.wait_for_event("survived");
+    a.signal(Signal::HUP);
+    a.signal(Signal::TERM);
     assert_eq!(a.exit_code(), Some(42));
 }
 

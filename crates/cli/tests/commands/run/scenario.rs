@@ -13,7 +13,7 @@ use quorate_wait::Wait;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::test_cluster::{TIMEOUT, TestCluster, quorate};
+use crate::test_cluster::{TIMEOUT, TestCluster, quorate, set_signal_action};
 
 /// The first line of a test program. Child processes inherit the file lock, so the program logs `overlap` if
 /// any process of an earlier holder still exists, even a frozen one.
@@ -95,6 +95,7 @@ impl<'a> Scenario<'a> {
             .args(arguments)
             .current_dir(self.directory.path())
             .process_group(0);
+        set_signal_action(&mut command, Signal::HUP, libc::SIG_DFL);
         command
     }
 
