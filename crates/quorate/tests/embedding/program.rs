@@ -1,6 +1,5 @@
 //! The commands of `Program` with a closed pipe, under `nohup`, and as a container's first process.
 
-use std::net::TcpListener;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -12,11 +11,7 @@ use crate::cluster::LONG;
 use crate::upgrade::binary;
 
 fn dev(mut command: Command) -> Command {
-    let port = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let port = quorate_local::free_ports(1).unwrap()[0];
     command
         .args(["dev", "--port", &port.to_string()])
         .kill_on_drop(true);
