@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_etcd::Scheme;
 use quorate_host::{Listener, Network};
-use quorate_replica::{MemberConfig, Replica, report_certificates};
+use quorate_replica::{MemberConfig, Replica, ReplicaInternals};
 use quorate_store::OpenError;
 use quorate_tls::{
     CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, TlsError,
@@ -160,7 +160,7 @@ impl LoadedTls {
                 .chain(clients.iter().flat_map(ClientPortTls::expiries))
                 .collect()
         };
-        report_certificates(replica, Box::new(expiries));
+        replica.report_certificates(Box::new(expiries));
     }
 
     pub(crate) fn spawn_reloaders(self, tasks: &mut JoinSet<()>) {

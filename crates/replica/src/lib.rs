@@ -58,15 +58,9 @@ pub use consensus::membership::{MemberChange, MemberError, Relocation};
 pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::bootstrap::repair::may_repair;
-pub use replica::certificates::report_certificates;
-pub use replica::forwarding::{accept_call_connections, dial_for_calls};
 pub use replica::handle::{Replica, StaleRead};
-pub use replica::leader_priority::{decline_leadership, leader_priorities, successor_fitness};
-pub use replica::recent_lead::wait_for_recent_lead;
+pub use replica::internal::ReplicaInternals;
 pub use replica::reports::ReportError;
-pub use replica::session_evidence::{
-    record_clients_served, restore_session_ttl, subscribe_to_expiries, watch_without_limit,
-};
 pub use replica::status::{PeerStatus, Readiness, Status};
 pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};
 pub use services::leases::fenced::{FencedProgram, fenced_lease_id, is_fenced, ordinary_lease_id};

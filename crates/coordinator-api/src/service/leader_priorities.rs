@@ -1,7 +1,7 @@
 //! The `LeaderPriorities` service.
 
 use quorate_api::v1;
-use quorate_replica::leader_priorities;
+use quorate_replica::ReplicaInternals;
 use tonic::{Request, Response};
 
 use super::handler::RpcResult;
@@ -16,7 +16,7 @@ impl v1::leader_priorities_server::LeaderPriorities for LeaderPriorities {
         _: Request<v1::ListLeaderPrioritiesRequest>,
     ) -> RpcResult<v1::ListLeaderPrioritiesResponse> {
         let mut response = v1::ListLeaderPrioritiesResponse::default();
-        for (node, priority) in leader_priorities(self.0.replica()) {
+        for (node, priority) in self.0.replica().leader_priorities() {
             let mut entry = v1::LeaderPriority::default();
             entry.node_id = node.0;
             entry.priority = priority;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind, Session, WorkerId};
 use quorate_machine::StateImage;
-use quorate_replica::{Replica, WatchCancelled, Watcher, watch_without_limit};
+use quorate_replica::{Replica, ReplicaInternals, WatchCancelled, Watcher};
 use quorate_server::{Replacement, RequestLog};
 use quorate_state::Change;
 use quorate_types::{Epoch, Revision};
@@ -195,7 +195,7 @@ impl StreamRegistry {
             let Some(image_now) = image() else {
                 return;
             };
-            let Ok(mut watcher) = watch_without_limit(replica, image_now.revision().next()) else {
+            let Ok(mut watcher) = replica.watch_without_limit(image_now.revision().next()) else {
                 return;
             };
             // Only the leader has session streams.

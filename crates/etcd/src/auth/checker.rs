@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_host::{BoxFuture, Clock};
 use quorate_kv::{KvAuthError, KvOp, KvPut, KvRange, KvRequirement, KvTxn};
 use quorate_machine::StateImage;
-use quorate_replica::{Replica, wait_for_recent_lead};
+use quorate_replica::{Replica, ReplicaInternals};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
@@ -124,7 +124,7 @@ impl TokenChecker {
         // A new leader's first commit confirms its state a round trip before a barrier would.
         let checked = tokio::select! {
             biased;
-            Some(()) = wait_for_recent_lead(replica, BARRIER_VALID_FOR) => {
+            Some(()) = replica.wait_for_recent_lead(BARRIER_VALID_FOR) => {
                 self.guard.require_local(replica, credentials, need, deadline).await
             }
             checked = self.guard.require_in_recent_state(replica, credentials, need, deadline) => checked,

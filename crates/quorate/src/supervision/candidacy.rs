@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_replica::decline_leadership;
+use quorate_replica::ReplicaInternals;
 use tokio::time::{Instant, sleep};
 
 use super::handover::TASK_RETRY_AFTER;
@@ -30,6 +30,6 @@ pub(crate) async fn publish(store: KeyStore) {
         }
         let has_current_views = report.revision >= revision;
         let can_lead = report.can_lead && has_current_views && Instant::now() >= retry_tasks_at;
-        decline_leadership(&store.replica, !can_lead);
+        store.replica.decline_leadership(!can_lead);
     }
 }

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_replica::{Fitness, successor_fitness};
+use quorate_replica::{Fitness, ReplicaInternals};
 use quorate_types::{Member, NodeId, Term};
 use tokio::time::{Instant, sleep};
 
@@ -118,7 +118,7 @@ impl Supervisor {
             });
         self.search = Some(search);
         let peers = store.ask_peers(|_, is_voter| is_voter).await?;
-        let fitness = |node| successor_fitness(&store.replica, node);
+        let fitness = |node| store.replica.successor_fitness(node);
         if let Some(member) = successor(search, &store.own_report()?, &peers, fitness) {
             // The awaited member may have caught up just now, and be unable to decode the row too.
             self.other_builds.review(store).await?;

@@ -5,14 +5,6 @@ use quorate_host::CertificateExpiry;
 use super::handle::Replica;
 use crate::base::metrics::Gauge;
 
-/// Makes the status and the metrics of `replica` report these certificates. Only the first call counts.
-pub fn report_certificates(
-    replica: &Replica,
-    expiries: Box<dyn Fn() -> Vec<CertificateExpiry> + Send + Sync>,
-) {
-    let _ = replica.inner().certificates.set(expiries);
-}
-
 impl Replica {
     fn certificate_expiries(&self) -> Vec<CertificateExpiry> {
         self.inner()

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use quorate_coordinator::{AllocId, CreateDatabase, DropDatabase};
 use quorate_kv::{KvCommand, KvOp, KvPut, KvRange, KvTxn};
 use quorate_machine::{Command, RequestId};
-use quorate_replica::{ProcessMemory, Profile, Replica, successor_fitness};
+use quorate_replica::{ProcessMemory, Profile, Replica, ReplicaInternals};
 use quorate_types::ClientId;
 use quorate_wait::Wait;
 
@@ -313,7 +313,7 @@ async fn a_replica_with_an_alarm_is_not_chosen_as_the_successor() {
     write(&leader, put(0..3, 100_000)).await;
     full.1.limit.store(LIMIT, SeqCst);
     full.1.used.store(LIMIT, SeqCst);
-    let fitness = |replica: &Replica| successor_fitness(&leader, replica.status().node.unwrap());
+    let fitness = |replica: &Replica| leader.successor_fitness(replica.status().node.unwrap());
     WAIT.until("the alarm", async || full.0.has_memory_alarm()).await;
     // This outlasts the next report, and any lag from the put.
     tokio::time::sleep(Duration::from_millis(1_500)).await;

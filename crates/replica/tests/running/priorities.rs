@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_replica::{Profile, Replica, ReplicaConfig, decline_leadership};
+use quorate_replica::{Profile, Replica, ReplicaConfig, ReplicaInternals};
 use quorate_store::MemoryDisk;
 use quorate_test_network::TestNetwork;
 use quorate_types::Term;
@@ -109,7 +109,7 @@ fn a_sick_or_declining_replica_leads_only_after_it_has_recovered() {
                 .network
                 .block(move |flow| is_on && flow.touches(0) && flow.bytes > 1_400)
         },
-        |cluster, is_on| decline_leadership(&cluster.replicas[0], is_on),
+        |cluster, is_on| cluster.replicas[0].decline_leadership(is_on),
         // The preferred replica would cut off the third.
         |cluster, is_on| {
             cluster
@@ -143,7 +143,7 @@ fn a_stopping_leader_takes_a_fit_successor_or_else_any() {
         paused::run(async {
             let cluster = Cluster::new([1, 0, 1]).await;
             for index in declining {
-                decline_leadership(&cluster.replicas[*index], true);
+                cluster.replicas[*index].decline_leadership(true);
             }
             sleep(Duration::from_secs(1)).await;
             cluster.replicas[2].prepare_stop().await;
@@ -159,7 +159,7 @@ fn a_leader_is_elected_although_every_replica_declines() {
         cluster
             .replicas
             .iter()
-            .for_each(|replica| decline_leadership(replica, true));
+            .for_each(|replica| replica.decline_leadership(true));
         cluster.network.crash(2);
         assert!(cluster.time_until_leader(1).await < Duration::from_millis(20));
     });
@@ -169,9 +169,9 @@ fn a_leader_is_elected_although_every_replica_declines() {
 fn a_leader_with_a_program_waits_until_the_preferred_replica_has_one() {
     paused::run(async {
         let cluster = Cluster::new([1, 0, 0]).await;
-        decline_leadership(&cluster.replicas[2], false);
+        cluster.replicas[2].decline_leadership(false);
         cluster.assert_no_election().await;
-        decline_leadership(&cluster.replicas[0], false);
+        cluster.replicas[0].decline_leadership(false);
         cluster.time_until_leader(0).await;
     });
 }

@@ -11,7 +11,7 @@ use h2::client::{Builder, SendRequest};
 use hyper::body::Bytes;
 use quorate_host::http2::FORWARDING;
 use quorate_host::{BoxFuture, KeepaliveStream};
-use quorate_replica::{Replica, dial_for_calls};
+use quorate_replica::{Replica, ReplicaInternals};
 use quorate_types::NodeId;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -82,7 +82,7 @@ impl Links {
 }
 
 async fn connect(replica: Replica, node: NodeId) -> Result<(Link, BoxFuture<'static, ()>), BoxError> {
-    let stream = dial_for_calls(&replica, node).await?;
+    let stream = replica.dial_for_calls(node).await?;
     let socket = stream.socket();
     let stream = KeepaliveStream::new(stream, socket, PING_INTERVAL, || PING_INTERVAL);
     let (link, mut connection) = Builder::new()

@@ -11,7 +11,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_host::http2::FORWARDING;
 use quorate_host::{KeepaliveStream, PING_TIMEOUT_OFF, Stream};
-use quorate_replica::{Replica, accept_call_connections};
+use quorate_replica::{Replica, ReplicaInternals};
 use quorate_types::{Member, NodeId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -40,7 +40,7 @@ pub(crate) struct Receiver {
 impl Receiver {
     pub(crate) async fn run(self) {
         let (sender, mut connections) = mpsc::channel(PENDING_CONNECTIONS_MAX);
-        accept_call_connections(&self.replica, sender);
+        self.replica.accept_call_connections(sender);
         while let Some(Some((from, stream))) = self.draining.run_until_cancelled(connections.recv()).await {
             self.client_tasks.spawn(self.clone().serve(from, stream));
         }

@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_replica::{Replica, subscribe_to_expiries};
+use quorate_replica::{Replica, ReplicaInternals};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -81,7 +81,7 @@ impl RequestLog {
 
     /// Logs the expiries of `replica`, and starts each period.
     pub(crate) async fn run(&self, replica: &Replica, stop: CancellationToken) {
-        let (mut expired, mut period_ends) = (subscribe_to_expiries(replica), Instant::now() + PERIOD);
+        let (mut expired, mut period_ends) = (replica.subscribe_to_expiries(), Instant::now() + PERIOD);
         loop {
             tokio::select! {
                 biased;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use quorate_coordinator::{CLIENT_PROCESS_CAPACITY, LeaseId, PROCESS_CAPACITY};
 use quorate_host::{Connection, EndReason};
-use quorate_replica::{ChangeReason, Replica, record_clients_served, restore_session_ttl};
+use quorate_replica::{ChangeReason, Replica, ReplicaInternals};
 use quorate_server::Lifecycle;
 use quorate_types::Term;
 use tokio::runtime::Handle;
@@ -124,9 +124,7 @@ impl CrashDetector {
     async fn measure_stalls(&self) {
         loop {
             sleep(TICK_INTERVAL).await;
-            if let Ok(sessions) = self.replica.sessions() {
-                record_clients_served(&sessions);
-            }
+            self.replica.record_clients_served();
             let (mut state, now) = (self.lock(), Instant::now());
             if now - state.ticked_at >= STALL {
                 state.responsive_from = now + STALL;
@@ -323,9 +321,7 @@ impl CrashDetector {
     fn withdraw(&self, state: &mut State, session: LeaseId) {
         if let Some(check) = state.checks.remove(&session) {
             check.cancel();
-            if let Ok(sessions) = self.replica.sessions() {
-                restore_session_ttl(&sessions, session);
-            }
+            self.replica.restore_session_ttl(session);
         }
     }
 }
