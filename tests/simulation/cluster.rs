@@ -1,10 +1,11 @@
 //! One simulation run: starts the replicas and clients, injects faults, and reports the results.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use quorate::{ChangeReason, Coordinator, Fault, LeaderChange, MemoryDisk, MemoryStore, format_error_chain};
 use quorate_host::entropy;
 use quorate_types::Term;
@@ -133,7 +134,7 @@ impl ReplicaHost {
 
     /// Records that the replica has exited by itself, and waits for the fault injector to handle that.
     async fn report_exit(&self, exit_reason: ExitReason) -> turmoil::Result {
-        *self.exit_reason.lock().unwrap_or_else(PoisonError::into_inner) = Some(exit_reason);
+        *self.exit_reason.lock() = Some(exit_reason);
         std::future::pending().await
     }
 

@@ -5,12 +5,13 @@
 //! records. The client runs at normal priority on purpose: waiting for the processor is part of what a real
 //! client sees.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -104,8 +105,8 @@ impl OpenLoop {
         Ok(records)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, WriteRecords> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, WriteRecords> {
+        self.records.lock()
     }
 }
 
@@ -191,7 +192,7 @@ async fn dispatch(
 ) {
     let mut writes = JoinSet::new();
     let record = |write: WriteRecord| {
-        records.lock().unwrap_or_else(PoisonError::into_inner).add(write);
+        records.lock().add(write);
         changes.send_modify(|ended| *ended += 1);
     };
     loop {

@@ -34,7 +34,7 @@ impl<'a> ProgressMeter<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Mutex, PoisonError};
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -42,11 +42,10 @@ mod tests {
     fn each_tenth_is_reported_once() {
         let lines = Arc::new(Mutex::new(Vec::new()));
         let sink = Arc::clone(&lines);
-        let progress: Progress =
-            Arc::new(move |line| sink.lock().unwrap_or_else(PoisonError::into_inner).push(line));
+        let progress: Progress = Arc::new(move |line| sink.lock().push(line));
         let meter = ProgressMeter::new(&progress, "loading", 1_000);
         (1..=1_000).for_each(|done| meter.update(done));
-        let lines = lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = lines.lock();
         assert_eq!(lines.len(), 10);
         assert_eq!(lines[0], "loading: 100 of 1000");
         assert_eq!(lines[9], "loading: 1000 of 1000");

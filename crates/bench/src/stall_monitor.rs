@@ -13,10 +13,12 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::clock::{now_ns, to_ns};
 
@@ -56,7 +58,7 @@ struct Shared {
 impl Shared {
     fn stalls(&self) -> MutexGuard<'_, Vec<Stall>> {
         // Nothing panics while it holds the lock.
-        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stalls.lock()
     }
 
     /// Whether the sync in progress has already taken long enough to be a stall.

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -72,7 +73,7 @@ struct SharedStatus {
 
 impl SharedStatus {
     fn lock(&self) -> MutexGuard<'_, PoolStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock()
     }
 
     fn update(&self, update: impl FnOnce(&mut PoolStatus)) {

@@ -3,9 +3,9 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_kv::{KvRange, KvRangeResult, KvSortOrder, KvSortTarget};
 use quorate_machine::StateImage;
 use quorate_types::Revision;
@@ -64,7 +64,7 @@ impl Listings {
         if !result.more || last.key.len().max(range.range_end.len()) > KEY_BYTES_MAX {
             return;
         }
-        let mut bookmarks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bookmarks = self.0.lock();
         if bookmarks.len() == BOOKMARKS_MAX {
             bookmarks.pop_front();
         }
@@ -78,7 +78,7 @@ impl Listings {
     }
 
     fn nearest(&self, range: &KvRange, revision: u64) -> Option<Bookmark> {
-        let bookmarks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let bookmarks = self.0.lock();
         bookmarks
             .iter()
             .filter(|mark| {

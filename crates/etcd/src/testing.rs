@@ -4,10 +4,11 @@ mod admin_api;
 mod concurrency;
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_api::etcdserverpb::compare::TargetUnion;
 use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::{
@@ -310,7 +311,7 @@ impl TestReplica {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Inner) -> T) -> T {
-        act(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.inner.lock())
     }
 
     /// Like [`Self::with`], but fails with the injected error if there is one.

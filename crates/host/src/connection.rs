@@ -6,9 +6,10 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use crate::entropy;
@@ -166,7 +167,7 @@ impl Connection {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     fn end(&self, ended: EndReason) {
@@ -226,7 +227,7 @@ mod tests {
     fn record_ends(connection: &Connection) -> Arc<Mutex<Vec<EndReason>>> {
         let observed = Arc::new(Mutex::new(Vec::new()));
         let recorder = Arc::clone(&observed);
-        connection.when_ended(move |ended| recorder.lock().expect("unpoisoned").push(ended));
+        connection.when_ended(move |ended| recorder.lock().push(ended));
         observed
     }
 
@@ -246,11 +247,11 @@ mod tests {
             let served = ServedConnection::new(None);
             let connection = served.connection();
             let before = record_ends(&connection);
-            assert!(before.lock().expect("unpoisoned").is_empty());
+            assert!(before.lock().is_empty());
             served.report_end(want);
             let after = record_ends(&connection);
             for observed in [before, after] {
-                assert_eq!(*observed.lock().expect("unpoisoned"), [want]);
+                assert_eq!(*observed.lock(), [want]);
             }
         }
     }
@@ -260,7 +261,7 @@ mod tests {
         let served = ServedConnection::new(None);
         let observed = record_ends(&served.connection());
         drop(served);
-        assert_eq!(*observed.lock().expect("unpoisoned"), [ClosedByServer]);
+        assert_eq!(*observed.lock(), [ClosedByServer]);
     }
 
     #[test]

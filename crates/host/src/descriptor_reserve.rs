@@ -2,8 +2,8 @@
 
 use std::fs::File;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 use crate::files::open_files_max;
@@ -29,7 +29,7 @@ impl DescriptorReserve {
     }
 
     fn files(&self) -> MutexGuard<'_, Vec<File>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 
     /// Takes free descriptors until the reserve is full, or none is left.

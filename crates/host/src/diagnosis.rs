@@ -9,9 +9,10 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::network::Stream;
@@ -27,14 +28,14 @@ impl LastReadError {
     /// Appends the recorded error to the `message` of a failed call, unless the message already contains it.
     #[must_use]
     pub fn explain(&self, message: String) -> String {
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.0.lock() {
             Some(cause) if !message.contains(cause.as_str()) => format!("{message}: {cause}"),
             Some(_) | None => message,
         }
     }
 
     fn record(&self, error: &io::Error) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
+        *self.0.lock() = Some(error.to_string());
     }
 }
 

@@ -1,10 +1,11 @@
 //! The headers of a client's call, as the proxy passes them on.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use parking_lot::Mutex;
 use quorate_api::grpc_timeout;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -31,11 +32,11 @@ impl RenewedToken {
     }
 
     pub(crate) fn get(&self) -> HeaderValue {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.newest.lock().clone()
     }
 
     pub(crate) fn set(&self, token: HeaderValue) {
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = token;
+        *self.newest.lock() = token;
     }
 }
 

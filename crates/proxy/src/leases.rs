@@ -1,10 +1,10 @@
 //! Tracks the leases that the proxy's child process was granted and renews, to revoke them when it exits.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use quorate_etcd::proxy::REQUIRED_LEASES_MAX;
 use quorate_replica::is_fenced;
 use tokio::time::{Instant, timeout_at};
@@ -77,7 +77,7 @@ pub(crate) struct ChildLeases {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl ChildLeases {

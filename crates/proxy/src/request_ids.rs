@@ -2,10 +2,10 @@
 //! id, a sequence number and `floor`, the lowest sequence number that is still pending. A replica registers a
 //! client id on first use.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use http::HeaderValue;
+use parking_lot::Mutex;
 use quorate_host::entropy;
 use quorate_replica::{IssuedRequestId, RequestIds};
 use quorate_types::ClientId;
@@ -29,7 +29,7 @@ impl RequestIdAllocator {
 
     /// Returns `None` if too many writes are in flight.
     pub(crate) fn allocate(&self, generation: u64) -> Option<AllocatedId> {
-        let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.0.lock();
         if guard.1.elapsed() >= CLIENT_ID_AGE_MAX || guard.2 != generation {
             *guard = (RequestIds::default(), Instant::now(), generation);
         }
@@ -45,7 +45,7 @@ impl RequestIdAllocator {
 
     /// Makes later writes use another client id.
     pub(crate) fn on_client_evicted(&self, id: &AllocatedId) {
-        let guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = self.0.lock();
         guard.0.remove_client(&id.0);
     }
 }

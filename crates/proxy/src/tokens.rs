@@ -5,11 +5,12 @@
 //! the client uses it or has a stream open with it.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::HeaderValue;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_etcd::proxy::{RENEW_TOKEN_PATH, TOKEN_HEADER, TOKEN_TTL_MS_HEADER};
 use tokio::time::sleep;
 use tonic::body::Body;
@@ -40,7 +41,7 @@ impl TokenRenewer {
     }
 
     fn tokens(&self) -> MutexGuard<'_, HashMap<HeaderValue, Arc<RenewedToken>>> {
-        self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tokens.lock()
     }
 
     /// The token to send in place of the client's. The first call for a token starts its renewals.

@@ -4,9 +4,10 @@
 //! them closes. Only while that cannot be opened does the client share the probe connection.
 
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -128,7 +129,7 @@ impl Upstream {
     }
 
     fn current(&self) -> MutexGuard<'_, Option<(Dial, DropGuard)>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 
     fn usable_dial(&self) -> Option<Dial> {

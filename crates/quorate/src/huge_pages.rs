@@ -12,8 +12,10 @@
 use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::{fs, io, ptr};
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// The length of the heap's start, within mimalloc's first arena of 1 GiB. Each thread reserves 4 MiB for each size of
@@ -37,7 +39,7 @@ static HEAP_START: OnceLock<usize> = OnceLock::new();
 /// The excluded regions by address, each with the resident percentage at which it is included.
 fn excluded() -> MutexGuard<'static, BTreeMap<usize, usize>> {
     static EXCLUDED: Mutex<BTreeMap<usize, usize>> = Mutex::new(BTreeMap::new());
-    EXCLUDED.lock().unwrap_or_else(PoisonError::into_inner)
+    EXCLUDED.lock()
 }
 
 /// Excludes the heap's start, where the process's first allocation is. Does not allocate.

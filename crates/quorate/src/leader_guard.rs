@@ -3,10 +3,11 @@
 //! Two replicas can hold guards at once, because a paused process does not notice that it was replaced. Raft
 //! rejects the writes of the older one, and its token lets other systems do the same.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::request::{Fact, note};
 use quorate_machine::{Command, Outcome};
 use quorate_replica::{Leadership, Unavailable};
@@ -153,10 +154,7 @@ impl LeaderGuard {
 
     /// Only for the holder of the turn.
     pub(crate) fn pipeline(&self) -> MutexGuard<'_, Pipeline> {
-        self.context
-            .pipeline
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.context.pipeline.lock()
     }
 
     pub(crate) fn origin(&self) -> &Arc<Origin> {

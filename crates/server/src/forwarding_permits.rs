@@ -2,7 +2,9 @@
 //! Also limits the bytes of the calls that wait for their target.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::limits::{FORWARDED_CALLS_MAX, FORWARDED_WAITING_BYTES_MAX};
 
@@ -46,7 +48,7 @@ impl ForwardingPermits {
     }
 
     fn lock(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

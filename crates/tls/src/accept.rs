@@ -8,10 +8,11 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_host::{BoxFuture, CertificateName, Listen, Listener, Stream};
 use rustls::{CertificateError, InvalidMessage, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -161,7 +162,7 @@ impl FailureLog {
     }
 
     fn is_due(&self, from: Option<IpAddr>, why: &str) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let is_due = last.as_ref().is_none_or(|(address, reason, logged_at)| {
             let is_same = *address == from && reason == why;
             logged_at.elapsed() >= if is_same { REPEAT_EVERY } else { WARN_EVERY }

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use quorate_host::{BoxFuture, Listener, Network, Stream};
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage};
@@ -68,7 +69,7 @@ impl TlsNetwork {
         if self.wrap_listener.is_none() {
             return;
         }
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         let Some(error) = error else {
             logged.remove(address);
             return;

@@ -5,10 +5,11 @@
 //! is swapped (a mounted secret) work like other files. The owner must run [`Reloader::reload_forever`].
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use quorate_host::CertificateExpiry;
 use rustls::pki_types::UnixTime;
 use tokio::time::sleep;
@@ -111,7 +112,7 @@ impl<M: Reloadable> Reloader<M> {
 
     /// Reads the files, and switches to them if they have changed and are valid.
     pub(crate) fn reload(&self, now: UnixTime) -> Vec<ReloadEvent> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let mut events = Vec::new();
         let found = read(&self.files).and_then(|found| {
             let is_new = found != state.in_use;

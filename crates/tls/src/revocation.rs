@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::pki_types::CertificateDer;
@@ -33,7 +33,7 @@ pub(crate) struct RevocationList {
     /// Why the file is unusable now.
     error: ArcSwapOption<String>,
     /// The certificates of the replicas that were accepted.
-    known_peers: std::sync::Mutex<BTreeSet<Vec<u8>>>,
+    known_peers: parking_lot::Mutex<BTreeSet<Vec<u8>>>,
     /// The last content. Locked during a read, so a hung file system blocks only one thread.
     content: Arc<Mutex<Option<PemFile>>>,
     reads_started: AtomicU64,
@@ -53,7 +53,7 @@ impl RevocationList {
             path: path.to_owned(),
             serials: ArcSwap::from_pointee(parse(&content)?),
             error: ArcSwapOption::empty(),
-            known_peers: std::sync::Mutex::default(),
+            known_peers: parking_lot::Mutex::default(),
             content: Arc::new(Mutex::new(Some(content))),
             reads_started: AtomicU64::new(0),
         })
@@ -101,7 +101,7 @@ impl RevocationList {
                 return Err(CertificateError::Revoked.into());
             }
         }
-        let mut known_peers = self.known_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known_peers = self.known_peers.lock();
         if let Some(why) = error
             && !known_peers.contains(&leaf[..])
         {

@@ -5,9 +5,10 @@
 //! costs nothing. There is no message queue, and no actual rows.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_client::{Client, Error, Fence, v1};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
@@ -57,14 +58,14 @@ impl Consumers {
                 on_event: Arc::clone(on_event),
             };
             let task = tokio::spawn(channel.consume());
-            let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = self.0.lock();
             running.insert(channel_id, AbortOnDrop(task.abort_handle()));
         }
     }
 
     pub(crate) fn stop(&self, assignment: &v1::Assignment) {
         if let Some(channel_id) = channel_id_of(assignment) {
-            let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = self.0.lock();
             running.remove(&channel_id);
         }
     }

@@ -1,8 +1,8 @@
 //! Tracks the memory that a simulated worker's loaded segments use.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use quorate_client::v1;
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl MemoryTracker {
             return Ok(());
         };
         let bytes = assignment.segment.as_ref().map_or(0, |segment| segment.bytes);
-        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self.usage.lock();
         // A reloaded segment replaces its earlier copy.
         usage.release(key);
         let free = self.bytes_max - usage.bytes;
@@ -60,7 +60,7 @@ impl MemoryTracker {
 
     pub(crate) fn release(&self, assignment: &v1::Assignment) {
         if let Some(key) = segment_key(assignment) {
-            let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut usage = self.usage.lock();
             usage.release(key);
         }
     }

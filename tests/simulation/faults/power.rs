@@ -1,6 +1,5 @@
 //! Process crashes, power loss and restarts.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -48,11 +47,7 @@ impl FaultInjector {
     /// Acts as the service manager: restarts a replica that exited by itself, with an empty volume if it was
     /// removed.
     pub(super) fn handle_exit(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
-        let exit_reason = self.targets.hosts[host]
-            .exit_reason
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let exit_reason = self.targets.hosts[host].exit_reason.lock().take();
         let Some(exit_reason) = exit_reason else {
             return;
         };

@@ -2,8 +2,8 @@
 //! twice), and flushes sealed segments. Occasionally it checks that a report under a stale epoch is rejected.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use quorate_client::{Client, Error, Fence, v1};
 use quorate_host::entropy;
 use quorate_testkit::invariant::rows::ReportedRows;
@@ -33,21 +33,15 @@ impl Consumers {
     pub(super) fn begin(&self, channel: ChannelConsumer) {
         let key = (channel.collection, channel.shard);
         let task = Consumer(tokio::spawn(channel.consume()));
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key, task);
+        self.0.lock().insert(key, task);
     }
 
     pub(super) fn end(&self, collection: u64, shard: u32) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&(collection, shard));
+        self.0.lock().remove(&(collection, shard));
     }
 
     pub(super) fn end_all(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.lock().clear();
     }
 }
 

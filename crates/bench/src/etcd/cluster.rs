@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_api::etcdserverpb::{DeleteRangeRequest, MoveLeaderRequest, RangeRequest};
 use rustix::process::Signal;
 
@@ -85,7 +86,7 @@ impl EtcdCluster {
     }
 
     fn round_prefix(&self) -> MutexGuard<'_, String> {
-        self.round_prefix.lock().unwrap_or_else(PoisonError::into_inner)
+        self.round_prefix.lock()
     }
 
     async fn check_round(&self, records: &WriteRecords) -> Result<Anomalies, BenchError> {

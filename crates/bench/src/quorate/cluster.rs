@@ -1,12 +1,13 @@
 //! A Quorate cluster as a system under test.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryStreamExt};
+use parking_lot::Mutex;
 use quorate_client::{Client, Writes, v1};
 use quorate_local::{Cluster, ClusterConfig, Process, ProcessState};
 use tokio::time::{Instant, sleep, timeout};
@@ -167,7 +168,7 @@ impl QuorateCluster {
             created.map_err(BenchError::call("create the round's collections"))?;
         }
         let id_before = self.allocate_id().await?;
-        *self.round.lock().unwrap_or_else(PoisonError::into_inner) = Some(CurrentRound {
+        *self.round.lock() = Some(CurrentRound {
             layout: layout.clone(),
             id_before,
         });
@@ -186,7 +187,7 @@ impl QuorateCluster {
     }
 
     async fn check_round(&self, records: &WriteRecords) -> Result<Anomalies, BenchError> {
-        let round = self.round.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let round = self.round.lock().take();
         let round =
             round.ok_or_else(|| BenchError::Internal("a round was checked before it started".to_owned()))?;
         let id_after = self.allocate_id().await?;

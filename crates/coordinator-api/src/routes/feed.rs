@@ -1,9 +1,10 @@
 //! Keeps a pool's table up to date for as long as it has readers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::bytes::Bytes;
 use quorate_coordinator::PoolView;
 use quorate_machine::StateImage;
@@ -43,7 +44,7 @@ pub(crate) struct Feed {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Feeds {

@@ -6,9 +6,10 @@
 //! no other worker. After a leader change, a worker that is up to date costs one map lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_coordinator::{WorkItemId, WorkerId, WorkerUpdate};
 use quorate_machine::StateImage;
 use quorate_types::Revision;
@@ -150,7 +151,7 @@ impl TrackedRevisions {
 impl PendingUpdates {
     fn lock(&self) -> MutexGuard<'_, State> {
         // No code panics while it holds the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Starts tracking the changes after `latest`, the revision of `image`. `history` covers earlier ones.

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind, Session, WorkerId};
 use quorate_machine::StateImage;
 use quorate_replica::{Replica, ReplicaInternals, WatchCancelled, Watcher};
@@ -151,7 +152,7 @@ impl StreamRegistry {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // No code panics while it holds the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn end_stream(&self, session: LeaseId) {

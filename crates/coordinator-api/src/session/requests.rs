@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
-use std::sync::{Mutex, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use prost::Message;
 use quorate_machine::{Command, Outcome};
 use tonic::{Status, Streaming};
@@ -89,7 +89,7 @@ impl<T: Message> Requests<T> {
         let Some(commit) = &mut self.commit else {
             return pending().await;
         };
-        let commit = commit.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let commit = commit.get_mut();
         let outcome = loop {
             let may_read = self.deferred_bytes < DEFERRED_BYTES_MAX
                 && matches!(self.deferred.back(), None | Some(Ok(Some(_))));

@@ -4,9 +4,10 @@
 //! tokens under clock skew. The leader's clock is the common reference: a token is dated by the later of
 //! the local clock and the leader's, and its age is measured by the earlier of the two.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::Clock;
 use quorate_kv::KvCommand;
 use quorate_machine::Command;
@@ -111,7 +112,7 @@ impl TokenClock {
     }
 
     fn sample(&self) -> MutexGuard<'_, Option<Sample>> {
-        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sample.lock()
     }
 }
 

@@ -5,9 +5,9 @@
 //! recorded, so those tokens expire one TTL after they were issued.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::token::Token;
@@ -37,8 +37,7 @@ impl TokenUsage {
 
     /// Returns whether the token has not expired. If so, records this use, which extends its lifetime.
     pub(super) fn check_and_refresh(&self, token: &Token, now_ms: u64, now: Instant) -> bool {
-        // Poisoning can be ignored, because no code panics while holding this lock.
-        let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uses = self.uses.lock();
         let is_recent = |used: &Instant| now.saturating_duration_since(*used) < self.ttl;
         // A token from a replica whose clock is ahead has age zero.
         let age = Duration::from_millis(now_ms.saturating_sub(token.issued_ms));

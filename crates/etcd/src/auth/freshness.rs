@@ -3,9 +3,9 @@
 //! The local state of a replica that is joining, restarting or lagging can miss `auth enable`, or a
 //! revocation. Only a read barrier (a ReadIndex round) proves that the state is current.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_kv::KV_ROOT;
 use quorate_machine::StateImage;
 use quorate_replica::Unavailable;
@@ -112,7 +112,7 @@ impl Freshness {
     }
 
     fn barriers(&self) -> MutexGuard<'_, Barriers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

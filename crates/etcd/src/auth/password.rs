@@ -9,12 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use base64::Engine;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::entropy;
 use quorate_kv::{KvPassword, KvPasswordKind};
 use quorate_types::limits::KV_BCRYPT_COST_MAX;
@@ -108,7 +109,7 @@ impl VerifiedCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -194,7 +195,7 @@ impl PasswordHasher {
         password: String,
         stored: KvPassword,
     ) -> Result<Arc<Check>, Busy> {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         if let Some(check) = pending.by_fingerprint.get(&fingerprint).and_then(Weak::upgrade) {
             return Ok(check);
         }
@@ -434,7 +435,7 @@ mod tests {
         for user in 0..100 {
             drop(waiting_login(&passwords, user, "guess"));
         }
-        let pending = passwords.pending.lock().unwrap();
+        let pending = passwords.pending.lock();
         assert_eq!((pending.by_fingerprint.len(), pending.user_permits.len()), (1, 1));
     }
 }

@@ -10,10 +10,11 @@ mod delivery;
 mod encode;
 
 use std::num::NonZero;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_api::ChunkedBody;
 use quorate_api::etcdserverpb::{RangeStreamResponse, ResponseHeader};
 use quorate_kv::{KeyRow, KvCost, KvRangeResult, KvResultKind, KvTxnReply, KvTxnResult};
@@ -177,7 +178,7 @@ struct Chunks(Arc<Mutex<Option<ChunkStream<Bytes>>>>);
 /// Replaces the placeholder body of a large response with its chunks.
 pub(crate) fn with_chunked_body(mut response: http::Response<Body>) -> http::Response<Body> {
     let chunks = response.extensions_mut().remove::<Chunks>();
-    match chunks.and_then(|chunks| chunks.0.lock().unwrap_or_else(PoisonError::into_inner).take()) {
+    match chunks.and_then(|chunks| chunks.0.lock().take()) {
         Some(delivery) => response.map(|_| Body::new(ChunkedBody::new(delivery))),
         None => response,
     }

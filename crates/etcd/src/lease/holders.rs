@@ -29,12 +29,13 @@
 //! within the grace period, the lease is revoked.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::{Connection, EndReason};
 use quorate_replica::{HolderEvent, HolderEventKind, Leadership};
 use quorate_types::{NodeId, Term};
@@ -160,7 +161,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.state.lock()
     }
 
     fn now(&self) -> Duration {

@@ -7,8 +7,9 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_machine::StateImage;
 use quorate_state::ChangeSet;
 use quorate_types::Revision;
@@ -207,7 +208,7 @@ impl Dispatcher {
 
     fn subscriptions(&self) -> MutexGuard<'_, Subscriptions> {
         // Nothing panics while it holds the lock.
-        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.subscriptions.lock()
     }
 }
 

@@ -5,8 +5,9 @@
 //! streams share the sets, so a queue holds only pointers.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_state::ChangeSet;
 use quorate_types::Revision;
 use tokio::sync::Notify;
@@ -100,7 +101,7 @@ impl Inbox {
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
         // Nothing panics while it holds the lock.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

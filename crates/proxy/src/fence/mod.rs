@@ -8,12 +8,13 @@ mod declared_keys;
 mod program;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use http::HeaderValue;
+use parking_lot::Mutex;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
 };
@@ -89,7 +90,7 @@ impl Fence {
 
     /// Reads or changes the program's state, and publishes the result.
     fn with<T>(&self, change: impl FnOnce(&mut Program) -> T) -> T {
-        let mut program = self.program.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut program = self.program.lock();
         let (result, new) = (change(&mut program), program.suspension());
         self.suspension
             .send_if_modified(|old| std::mem::replace(old, new.clone()) != new);

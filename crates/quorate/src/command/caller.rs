@@ -1,12 +1,13 @@
 //! [`Handle`], through which a program calls its commands on any replica.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Request};
 use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
 use quorate_host::{BoxFuture, entropy};
 use quorate_replica::{Leadership, Readiness};
 use quorate_server::{Forwarder, FromProgram};
@@ -209,7 +210,7 @@ impl Handle {
                 };
                 return self.invoke(name, &call).await;
             }
-            let free_slots = || self.free_slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let free_slots = || self.free_slots.lock();
             let (slot, last) = free_slots().pop().unwrap_or_else(|| (entropy::random_u128(), 0));
             let call = Invocation {
                 row: format!("{slot:032x}"),

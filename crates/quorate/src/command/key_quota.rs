@@ -1,10 +1,11 @@
 //! Keeps the results of keyed calls from taking the whole quota. The leader decides before it proposes a call.
 
 use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_machine::StateImage;
 use quorate_types::Revision;
 use tokio::time::sleep;
@@ -95,7 +96,7 @@ impl KeyQuota {
     }
 
     fn measure(&self, image: &StateImage, frees_space: bool) -> KeyUsage {
-        let mut last = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.tally.lock();
         let tally = last.and_then(|last| last.advance(image));
         let bytes = last.insert(tally.unwrap_or_else(|| Tally::count(image))).bytes;
         let others = image.kv_bytes().saturating_sub(bytes);

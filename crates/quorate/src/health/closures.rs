@@ -2,9 +2,10 @@
 //!
 //! Closures are timed by the system's clock, because a test's paused Tokio clock stands still while one runs.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, SetOnce};
 
 pub(crate) const BUDGET_DEFAULT: Duration = Duration::from_secs(10);
@@ -62,7 +63,7 @@ struct State {
 
 impl Closures {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// `closure` must not unwind. Only one runs at a time.

@@ -1,9 +1,10 @@
 //! Statistics of the transactions of each gRPC method and leader task.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::Histogram;
 use tokio::time::Instant;
 
@@ -44,7 +45,7 @@ pub(crate) struct Recent {
 
 impl Methods {
     pub(crate) fn get(&self, name: &str) -> Method {
-        let mut methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut methods = self.0.lock();
         if let Some(method) = methods.get(name) {
             return method.clone();
         }
@@ -57,7 +58,7 @@ impl Methods {
     }
 
     pub(crate) fn all(&self) -> Vec<(String, MethodStats)> {
-        let methods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let methods = self.0.lock();
         methods
             .iter()
             .map(|(name, method)| (name.clone(), method.stats().clone()))
@@ -67,7 +68,7 @@ impl Methods {
 
 impl Method {
     pub(crate) fn stats(&self) -> MutexGuard<'_, MethodStats> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

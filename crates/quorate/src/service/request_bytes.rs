@@ -4,13 +4,14 @@
 //! instead of waiting: its unread bytes would fill the connection's window, and block the admitted calls.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
 use futures_util::stream;
 use http_body::Body as _;
 use http_body_util::StreamBody;
+use parking_lot::Mutex;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -101,7 +102,7 @@ pub(super) fn limit(mut body: Body, health: Arc<Health>, limit: usize) -> (Body,
             progress.advance(data);
         }
         let is_idle = polled.is_pending() && progress.is_complete();
-        let mut reservation = reservation.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reservation = reservation.lock();
         match reservation.resize(if is_idle { 0 } else { progress.received }) {
             Ok(()) => polled,
             Err(status) => Poll::Ready(Some(Err(status))),

@@ -5,12 +5,13 @@
 //! earlier terms are decided before a leader serves.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use http::HeaderValue;
 use http_body_util::{BodyExt, StreamBody};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio::time::sleep;
@@ -93,7 +94,7 @@ impl SlotLocks {
     }
 
     fn lock_of(&self, key: &str) -> Arc<SlotLock> {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.0.lock();
         if table.locks.len() >= table.prune_at {
             table.locks.retain(|_, lock| lock.strong_count() > 0);
             table.prune_at = 2 * table.locks.len() + 64;

@@ -6,8 +6,9 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::Term;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -96,7 +97,7 @@ impl Pipeline {
 
 impl Chain {
     pub(crate) fn state(&self) -> MutexGuard<'_, PendingState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn add(&self, writes: Writes, bytes: usize) {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use quorate_replica::Replica;
 use quorate_types::Revision;
 use tokio::runtime::Handle;
@@ -67,7 +68,7 @@ impl QuietTables {
         prefix: String,
         stopped: &CancellationToken,
     ) -> Arc<QuietTable> {
-        let mut by_prefix = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_prefix = self.by_prefix.lock();
         if let Some(table) = by_prefix.get(&prefix).and_then(Weak::upgrade) {
             return table;
         }

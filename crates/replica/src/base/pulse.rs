@@ -1,8 +1,9 @@
 //! Shows other threads whether the consensus thread still runs its tasks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -21,13 +22,13 @@ impl Pulse {
     /// Never returns.
     pub(crate) async fn beat(self) {
         loop {
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            *self.0.lock() = Instant::now();
             sleep(INTERVAL).await;
         }
     }
 
     pub(crate) fn stalled_for(&self) -> Option<Duration> {
-        let silence = self.0.lock().unwrap_or_else(PoisonError::into_inner).elapsed();
+        let silence = self.0.lock().elapsed();
         (silence > SILENCE_MAX).then_some(silence)
     }
 }

@@ -1,9 +1,10 @@
 //! The replica's [`LogClock`]. Followers copy the leader's, so that log time runs on through a failover
 //! whatever their wall clocks show.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::Clock;
 use quorate_types::{ClockReadings, LogClock, LogTime, NodeId};
 use tokio::sync::watch;
@@ -128,6 +129,6 @@ impl ReplicaClock {
 
     fn lock(&self) -> MutexGuard<'_, LogClock> {
         // Nothing panics while it holds the lock.
-        self.0.log_clock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.log_clock.lock()
     }
 }

@@ -1,8 +1,9 @@
 //! Passes the planner's probes to the streams of workers, and their responses back.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_coordinator::LeaseId;
 use tokio::sync::Notify;
 
@@ -22,15 +23,12 @@ pub(crate) struct SessionQueue {
 
 impl SessionQueue {
     pub(crate) fn add(&self, session: LeaseId) {
-        self.sessions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(session);
+        self.sessions.lock().insert(session);
         self.added.notify_one();
     }
 
     pub(crate) fn take(&self) -> BTreeSet<LeaseId> {
-        std::mem::take(&mut self.sessions.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.sessions.lock())
     }
 
     /// Waits until a session has been added since the last wait.

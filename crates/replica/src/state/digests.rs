@@ -1,8 +1,8 @@
 //! Keeps a hash of the state at every [`INTERVAL`]-th log index, so that replicas can be compared.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use quorate_types::Index;
 
 const INTERVAL: u64 = 1_024;
@@ -21,7 +21,7 @@ impl Digests {
         if !index.0.is_multiple_of(INTERVAL) {
             return;
         }
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         kept.insert(index, digest());
         if kept.len() > DIGESTS_MAX {
             kept.pop_first();
@@ -29,15 +29,11 @@ impl Digests {
     }
 
     pub(crate) fn get(&self, index: Index) -> Option<Digest> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&index)
-            .copied()
+        self.0.lock().get(&index).copied()
     }
 
     pub(crate) fn latest(&self) -> Option<(Index, Digest)> {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.0.lock();
         kept.last_key_value().map(|(index, digest)| (*index, *digest))
     }
 }

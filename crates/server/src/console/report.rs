@@ -1,7 +1,6 @@
 //! The status report that a replica sends to the web console of every replica, including its own.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use quorate_api::v1;
 use quorate_replica::{Readiness, Replica, ReportError};
@@ -62,7 +61,7 @@ pub(super) struct Reporter<'a> {
 
 impl Reporter<'_> {
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     pub(super) fn report(&self) -> Report {

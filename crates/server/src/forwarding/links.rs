@@ -1,7 +1,6 @@
 //! The connections over which this replica forwards calls: one for each other member, dialled at first use.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -9,6 +8,7 @@ use futures_util::future::{Shared, join};
 use h2::Ping;
 use h2::client::{Builder, SendRequest};
 use hyper::body::Bytes;
+use parking_lot::Mutex;
 use quorate_host::http2::FORWARDING;
 use quorate_host::{BoxFuture, KeepaliveStream};
 use quorate_replica::{Replica, ReplicaInternals};
@@ -49,7 +49,7 @@ impl Links {
 
     /// Concurrent callers share one dial. The error is the reason in words.
     pub(super) fn to(&self, node: NodeId) -> Dial {
-        let mut dials = self.dials.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dials = self.dials.lock();
         let is_open = |link: Link| link.ready().now_or_never().is_none_or(|ready| ready.is_ok());
         dials.retain(|_, dial| {
             dial.clone()

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Bytes, Frame, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
 use prost_reflect::DescriptorPool;
 use quorate_host::BoxFuture;
 use quorate_host::request::enter;
@@ -70,7 +71,7 @@ impl Method {
     }
 
     pub(super) fn totals(&self) -> MutexGuard<'_, Totals> {
-        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.totals.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! What the records of all requests share: the settings, the rate limit and the clients' counts.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_api::v1;
 use quorate_replica::{Replica, ReplicaInternals};
 use tokio::sync::broadcast::error::RecvError;
@@ -76,7 +76,7 @@ impl RequestLog {
     }
 
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+        self.activity.lock()
     }
 
     /// Logs the expiries of `replica`, and starts each period.

@@ -1,10 +1,11 @@
 //! The record of one request, and the lines that it causes.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, Request};
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::Connection;
 use quorate_host::request::{Fact, Record};
 use tonic::{Code, Status};
@@ -251,7 +252,7 @@ impl RequestRecord {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -5,10 +5,11 @@
 //! left, the store waits as for a stalled disk. A retry is safe, because such an `open` has changed nothing.
 
 use std::cell::OnceCell;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use parking_lot::Mutex;
 use quorate_host::{DescriptorReserve, is_descriptor_shortage};
 
 use crate::log_queue::LogQueue;
@@ -82,7 +83,7 @@ pub(super) fn refill() {
 
 fn warn(error: &io::Error, is_waiting: bool) {
     {
-        let mut last = LAST_WARNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = LAST_WARNING.lock();
         if last.is_some_and(|(at, was_waiting)| at.elapsed() < WARN_INTERVAL && (was_waiting || !is_waiting))
         {
             return;

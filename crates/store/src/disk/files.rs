@@ -6,8 +6,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::descriptors;
@@ -47,22 +48,19 @@ pub(super) struct SharedMetadata {
 
 impl SharedMetadata {
     pub(super) fn metadata(&self) -> StoreMetadata {
-        self.metadata
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.metadata.lock().clone()
     }
 
     pub(super) fn set_metadata(&self, metadata: StoreMetadata) {
-        *self.metadata.lock().unwrap_or_else(PoisonError::into_inner) = metadata;
+        *self.metadata.lock() = metadata;
     }
 
     pub(super) fn newest_snapshot(&self) -> Option<Snapshot> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.newest.lock().clone()
     }
 
     pub(super) fn set_newest_snapshot(&self, newest: Option<Snapshot>) {
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = newest;
+        *self.newest.lock() = newest;
     }
 }
 

@@ -6,9 +6,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 
 use super::permissions;
@@ -66,7 +66,7 @@ impl Reserve {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.released_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.released_at.lock()
     }
 
     pub(super) fn bytes(&self) -> u64 {

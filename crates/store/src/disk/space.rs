@@ -4,10 +4,11 @@
 //! of the reserve to the log, and fails otherwise. So a small snapshot, which frees the log, still fits on a full volume.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::reserve::{METADATA_BYTES, Reserve, VolumeSize};
@@ -188,7 +189,7 @@ impl Space {
 
 impl Shared {
     fn last(&self) -> MutexGuard<'_, Measurement> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock()
     }
 
     fn measure(&self) {

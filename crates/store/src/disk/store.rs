@@ -5,10 +5,11 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_host::BoxFuture;
 use quorate_types::Position;
 use tokio::sync::{oneshot, watch};
@@ -72,7 +73,7 @@ impl DiskStore {
         match receiver.await {
             Ok(opened) => {
                 let (mut store, files_thread) = opened?;
-                let threads = store.threads.get_mut().unwrap_or_else(PoisonError::into_inner);
+                let threads = store.threads.get_mut();
                 threads.extend([files_thread, log_thread]);
                 Ok(store)
             }
@@ -84,7 +85,7 @@ impl DiskStore {
     }
 
     fn take_threads(&self) -> Vec<JoinHandle<()>> {
-        std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.threads.lock())
     }
 }
 

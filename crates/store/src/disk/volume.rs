@@ -1,9 +1,10 @@
 //! Diagnoses and repairs a data directory on which no store is open. Nothing here deletes data.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::BoxFuture;
 use quorate_types::format_error_chain;
 
@@ -47,7 +48,7 @@ impl DiskVolume {
     }
 
     fn damaged(&self) -> MutexGuard<'_, Option<LockedDamage>> {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.damaged.lock()
     }
 
     async fn run<T: Send + 'static>(

@@ -14,9 +14,10 @@ mod short_grace;
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_coordinator::{CLIENT_PROCESS_CAPACITY, LeaseId, PROCESS_CAPACITY};
 use quorate_host::{Connection, EndReason};
 use quorate_replica::{ChangeReason, Replica, ReplicaInternals};
@@ -117,7 +118,7 @@ impl CrashDetector {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// This runs on the client threads, so it is late whenever their keepalives are.

@@ -4,10 +4,11 @@
 //! crash of an earlier process says nothing about a leader that restarted and was elected again.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{BootId, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -59,7 +60,7 @@ impl LeaderObservations {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Call this before [`Self::record_append`]: Raft learns the index slightly later, and until then an

@@ -3,8 +3,9 @@
 //! Times are on the host's monotonic clock, so that `quorate bench failover` can combine the times of several
 //! processes.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_host::Clock;
 
 use crate::base::leadership::FailoverStep;
@@ -25,17 +26,17 @@ impl FailoverTimeline {
     /// Records that `step` happened now, unless it is already recorded.
     pub(crate) fn mark(&self, step: FailoverStep) {
         let now = self.clock.monotonic_ns();
-        let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.steps.lock();
         if !steps.iter().any(|(known, _)| *known == step) {
             steps.push((step, now));
         }
     }
 
     pub(crate) fn steps(&self) -> Vec<(FailoverStep, u64)> {
-        self.steps.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.steps.lock().clone()
     }
 
     pub(crate) fn clear(&self) {
-        self.steps.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.steps.lock().clear();
     }
 }

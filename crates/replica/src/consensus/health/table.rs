@@ -1,8 +1,8 @@
 //! The measurements, reports and findings that the probes, the monitor and the rest of the replica share.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{Index, NodeId, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ impl HealthTable {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn own_report(&self) -> DelayReport {

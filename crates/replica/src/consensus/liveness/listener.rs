@@ -6,9 +6,10 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_host::{Listener, Stream};
 use quorate_types::{ClusterId, NodeId};
 use tokio::io::AsyncReadExt;
@@ -97,7 +98,7 @@ async fn serve_link(
     }
     if theirs.cluster != me.cluster {
         let foreign = Some((theirs.cluster, theirs.node));
-        let mut last_warned = last_warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_warned = last_warned.lock();
         if std::mem::replace(&mut *last_warned, foreign) != foreign {
             tracing::warn!(
                 cluster = %theirs.cluster, node = theirs.node.0,

@@ -6,9 +6,10 @@
 //! a live leader would look like its crash.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{BootId, Histogram, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -86,7 +87,7 @@ impl PeerTable {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn notify(&self) {

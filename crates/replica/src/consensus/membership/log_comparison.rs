@@ -9,9 +9,10 @@
 //! other's calls. Only one that differs from a majority of the voters stops.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_store::{EntryKind, Store};
 use quorate_types::{Index, Member, NodeId, Position};
 use tokio::sync::watch;
@@ -63,7 +64,7 @@ impl LogComparison {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Drops all findings, after a repair has replaced the log.

@@ -1,8 +1,8 @@
 //! What the transport and the task that purges the log share about the leader's streams to each peer.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::NodeId;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +18,7 @@ struct CatchUp {
 
 impl CatchUps {
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, CatchUp>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// A stream of entries or a snapshot that starts now must end once this token is cancelled.

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
+use parking_lot::Mutex;
 use quorate_host::{BoxFuture, Listener, Network, Stream, dial_any};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -100,7 +101,7 @@ impl Lookups {
     /// Starts a lookup of `address`, unless one of the same host has just begun. The receiver changes with the
     /// next result.
     fn start(&self, name: &str, address: &str) -> watch::Receiver<Host> {
-        let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = self.hosts.lock();
         hosts.retain(|_, host| {
             let host = host.borrow();
             host.pending_since.is_some()
@@ -206,7 +207,7 @@ mod tests {
 
     impl Network for NameServer {
         fn resolve<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-            let (delay, last) = *self.next.lock().unwrap();
+            let (delay, last) = *self.next.lock();
             self.lookups.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move {
                 sleep(delay).await;
@@ -234,7 +235,7 @@ mod tests {
 
         /// Returns the result, which is empty after an error, and the time that it took.
         async fn resolve(&self, delay: Duration, last: u8) -> (String, Duration) {
-            *self.0.next.lock().unwrap() = (delay, last);
+            *self.0.next.lock() = (delay, last);
             let began = Instant::now();
             let found = self.1.resolve("a:7").await.unwrap_or_default();
             (found.iter().map(ToString::to_string).collect(), began.elapsed())

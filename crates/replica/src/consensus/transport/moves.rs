@@ -2,8 +2,8 @@
 //! majority has moved could not elect the leader that records them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{Member, NodeId};
 
 /// For each member, the peer address that it has left, and its record with the new addresses.
@@ -12,7 +12,7 @@ pub(crate) struct Moves(Mutex<BTreeMap<NodeId, (String, Member)>>);
 
 impl Moves {
     fn moves(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Member)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn insert(&self, from: String, to: Member) {

@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::{BoxFuture, Listener, Network, Stream};
 use quorate_types::{Member, NodeId};
 use tokio::time::{Instant, timeout};
@@ -34,7 +35,7 @@ struct State {
 
 impl PeerIps {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn add_hint(&self, node: NodeId, ip: IpAddr) {

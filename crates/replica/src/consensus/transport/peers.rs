@@ -7,10 +7,11 @@
 //! peer gone.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::Mutex;
 use quorate_host::{Network, channel_endpoint, connect_lazy};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use quorate_types::{Member, NodeId};
@@ -88,7 +89,7 @@ impl Peers {
     pub(crate) fn get(&self, member: &Member) -> Result<Arc<Peer>, tonic::transport::Error> {
         let moved = self.moves.moved(member);
         let member = moved.as_ref().unwrap_or(member);
-        let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connected = self.connected.lock();
         if let Some(peer) = connected.get(&member.node)
             && peer.member.peer_address == member.peer_address
         {
@@ -101,14 +102,14 @@ impl Peers {
 
     /// Closes the connections to a former member, once the calls on them have ended.
     pub(crate) fn remove(&self, node: NodeId) {
-        let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connected = self.connected.lock();
         connected.remove(&node);
     }
 
     /// Sends the current commit index to `follower` without [delay](super::commit_delay). The follower needs it
     /// to complete a request that it has forwarded.
     pub(crate) fn send_commit_index(&self, follower: NodeId) {
-        let connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
+        let connected = self.connected.lock();
         if let Some(peer) = connected.get(&follower) {
             peer.commit_needed.notify_one();
         }
@@ -175,7 +176,7 @@ impl Peer {
 
     pub(super) fn record_vote(&self, request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) {
         if let Some(voter_log) = VoterLog::new(request, response) {
-            *self.voter_log.lock().unwrap_or_else(PoisonError::into_inner) = Some(voter_log);
+            *self.voter_log.lock() = Some(voter_log);
         }
     }
 
@@ -195,7 +196,7 @@ impl Peer {
     }
 
     pub(super) fn voter_log(&self) -> Option<VoterLog> {
-        *self.voter_log.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.voter_log.lock()
     }
 
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {

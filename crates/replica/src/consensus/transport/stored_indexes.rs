@@ -5,8 +5,8 @@
 //! members copy them from each other. They are kept only in memory.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{Index, NodeId};
 
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(crate) struct StoredIndexes(Mutex<BTreeMap<NodeId, Index>>);
 
 impl StoredIndexes {
     fn indexes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Index>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records that `node` has synced the committed entry at `index`. An older report changes nothing.

@@ -27,9 +27,10 @@ pub(crate) mod torn_write;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_host::{Network, entropy};
 use quorate_store::{Identity as StoredIdentity, Store};
 use quorate_types::{BootId, ClusterId, Incarnation, Member, MemberName, NodeId, Term};
@@ -212,7 +213,7 @@ impl Bootstrap {
     }
 
     fn survivors(&self) -> MutexGuard<'_, Survivors> {
-        self.survivors.lock().unwrap_or_else(PoisonError::into_inner)
+        self.survivors.lock()
     }
 
     pub(crate) fn identify(&self) -> wire::IdentifyResponse {

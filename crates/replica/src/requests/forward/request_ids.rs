@@ -3,8 +3,9 @@
 //! A request id is a client id (a Raft client session) and a sequence number. Each client may have only a
 //! limited number of writes in flight, so a further client is registered when all others are at that limit.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_machine::RequestId;
 use quorate_types::limits::{CLIENT_RESULTS_MAX, FORWARDING_CLIENTS_MAX};
 use quorate_types::{ClientId, SequenceTracker};
@@ -83,7 +84,7 @@ impl Drop for IssuedRequestId {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing panics while it holds one of these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@
 //! involved. In larger clusters, and until the leader has committed an entry of its own term, the leader uses
 //! [`super::barrier`] instead.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_store::{LogState, Store};
 use quorate_types::{Index, NodeId, Position};
 
@@ -70,7 +71,7 @@ impl TwoNodeReadIndex {
 
     fn cached_commit(&self) -> MutexGuard<'_, Vec<(NodeId, Position)>> {
         // Nothing panics while it holds the lock.
-        self.cached_commit.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached_commit.lock()
     }
 }
 

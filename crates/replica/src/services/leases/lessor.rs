@@ -17,9 +17,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_coordinator::{Lease, LeaseId};
 use quorate_host::entropy;
 use quorate_kv::{KvGrant, KvLease, KvLeaseEvent, KvLeases};
@@ -286,11 +286,11 @@ impl Lessor {
     }
 
     fn running(&self) -> MutexGuard<'_, Option<TermTimers>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     fn last_term(&self) -> MutexGuard<'_, Option<EndedTerm>> {
-        self.last_term.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_term.lock()
     }
 
     fn now(&self) -> Duration {

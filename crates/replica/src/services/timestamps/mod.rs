@@ -11,9 +11,10 @@
 mod allocator;
 mod time;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_coordinator::{CoordinatorCommand, CoordinatorReply};
 use quorate_host::Clock;
 use quorate_machine::{Command, Rejection, Reply, StateImage};
@@ -86,7 +87,7 @@ impl TimestampOracle {
     }
 
     fn reservations(&self) -> MutexGuard<'_, Option<Reservations>> {
-        self.reservations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reservations.lock()
     }
 
     fn clocks(&self) -> ClockReadings {

@@ -5,9 +5,10 @@
 //! during such a wait, and shortly after it. A majority that is not waiting can still elect, so one stalled
 //! disk blocks no election.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Records the waits of openraft's task. Cheap to clone.
@@ -64,6 +65,6 @@ impl DiskWaitTracker {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

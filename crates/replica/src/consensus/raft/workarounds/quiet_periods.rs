@@ -6,8 +6,9 @@
 //! Here the time counts from the *arrival* of a response.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{NodeId, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ pub(crate) struct QuietPeriods {
 
 impl QuietPeriods {
     fn last_responses(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.last_responses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_responses.lock()
     }
 
     pub(crate) fn record_response(&self, from: NodeId) {
