@@ -63,7 +63,7 @@ def check(project: Path) -> None:
     assert "apples" in (project / "first.log").read_text().partition("pears")[2], "the apples stopped with the leader"
     # The first worker may have been killed between a commit and its line.
     assert second[0] - first[-1] in (1, 2), f"the second worker continued {first} with {second}"
-    assert "12381" in (project / "denied.json").read_text(), "the client port must name the operators' address"
+    assert "operator_address" in (project / "denied.json").read_text(), "the client port must name the operators' address"
     assert '"kvs"' in (project / "row.json").read_text(), "the operators' address must return the row"
 
 

@@ -70,7 +70,7 @@ def check_client_port(namespace):
     for pod in namespace.pods:
         for command in ("snapshot save -", "member remove quorate-1", "table list", "pool delete shards 0"):
             run = partial(namespace.kubectl, "exec", pod, "--", "quorate", *command.split(), "--seeds=127.0.0.1:2379")
-            assert "2381" in (denial := fails(run)), denial
+            assert "operator_address" in (denial := fails(run)), denial
 
 
 def change_cluster(namespace, release):

@@ -1,38 +1,36 @@
 """Workers with the least permission, while the replicas turn on `operator_address` and `require_permissions`."""
 
-import json
 import os
 import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import grpc
 import launcher
 import pytest
 from pools import Pool
-from quorate.v1 import pool_pb2
+from quorate.v1.pool_pb2 import PutPoolItemRequest
 from quorate.v1.pool_pb2_grpc import PoolsStub
-from quorate_worker import Login
-from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster
+from quorate_worker import LeaderChannel, Login
+from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster, block_on
 
 pytestmark = pytest.mark.slow
 Built = Callable[[str], str]
+ROOT = Login("root", "secret")
 
 
 class RightsCluster(Cluster):
     """A cluster with authentication, which starts without the two settings."""
 
     def __init__(self, program: str, directory: Path) -> None:
-        super().__init__(program, directory, login=Login("root", "secret"))
-        # For each replica, the address that serves everything.
-        self.full_addresses = dict(self.addresses)
+        super().__init__(program, directory, login=ROOT)
+        self.operator_addresses: dict[str, str] = {}
 
     def etcdctl(self, command: str) -> None:
         program = Path(os.environ.get("QUORATE_ETCD_BIN", ""), "etcdctl")
-        flags = [f"--endpoints={self.full_address()}", "--user=root:secret", f"--command-timeout={WAIT_SECONDS}s"]
+        flags = [f"--endpoints={self.addresses[self.leader()]}", "--user=root:secret", f"--command-timeout={WAIT_SECONDS}s"]
         subprocess.run([program, *flags, *command.split()], check=True, env=ENVIRONMENT)
 
     def add_worker_user(self, pool: str) -> None:
@@ -41,34 +39,22 @@ class RightsCluster(Cluster):
         self.etcdctl("user add worker:word")
         self.etcdctl("user grant-role worker worker")
 
-    def full_address(self) -> str:
-        return self.full_addresses[min(self.processes)]
-
     def start_again(self, name: str) -> None:
-        address = self.full_addresses[name]
-        settings = {"operator_address": address, "require_permissions": "true"}
-        self.start(name, **({} if address == self.addresses[name] else settings))
+        address = self.operator_addresses.get(name)
+        self.start(name, operator_address=address, require_permissions="true" if address else None)
         launcher.wait_for(f"{name} to be ready", lambda: self.fetch(name, "/readyz"), OSError)
 
     def turn_settings_on(self, name: str) -> None:
         self.stop(name, by=signal.SIGTERM)
-        self.full_addresses[name] = f"{HOST}:{launcher.free_port()}"
+        self.operator_addresses[name] = f"{HOST}:{launcher.free_port()}"
         self.start_again(name)
+        block_on(self.channel.close)
+        self.channel = block_on(lambda: LeaderChannel(",".join(self.operator_addresses.values()), login=ROOT).__aenter__())
 
 
-class RightsPool(Pool):
-    """Makes the test's own calls at one address, because the Python client would move to the leader's client port."""
-
-    def call(self, method: str, **fields: object) -> Any:
-        return self.call_at(self.cluster.full_address(), "root:secret", method, **fields)
-
-    def call_at(self, address: str, user: str, method: str, **fields: object) -> Any:
-        login = dict(zip(("name", "password"), user.split(":"), strict=True))
-        token = json.loads(launcher.fetch(f"http://{self.cluster.full_address()}/v3/auth/authenticate", login))["token"]
-        request = getattr(pool_pb2, f"{method}Request")(pool=self.name, **fields)
-        with grpc.insecure_channel(address) as channel:
-            metadata = [("token", token), ("quorate-forward", "leader")]
-            return getattr(PoolsStub(channel), method)(request, metadata=metadata, timeout=WAIT_SECONDS)
+async def put_item(address: str, login: Login, pool: str) -> None:
+    async with LeaderChannel(address, login=login) as channel:
+        await PoolsStub(channel).PutPoolItem(PutPoolItemRequest(pool=pool, key="denied"))
 
 
 @pytest.fixture(params=["rust", "python", "go", "released-rust", "released-python", "released-go"])
@@ -91,13 +77,7 @@ def cluster(built: Built, tmp_path: Path) -> Iterator[RightsCluster]:
         yield cluster
 
 
-@pytest.fixture
-def pool(cluster: RightsCluster, program: list[str | Path]) -> Iterator[RightsPool]:
-    with RightsPool(cluster, program) as pool:
-        yield pool
-
-
-def test_workers_keep_their_items_while_the_settings_are_turned_on(pool: RightsPool, cluster: RightsCluster) -> None:
+def test_workers_keep_their_items_while_the_settings_are_turned_on(pool: Pool, cluster: RightsCluster) -> None:
     def kill_leader() -> None:
         leader = cluster.leader()
         cluster.kill(leader)
@@ -125,10 +105,10 @@ def test_workers_keep_their_items_while_the_settings_are_turned_on(pool: RightsP
     kill_leader()
     check_workers()
 
-    for address, user in ((cluster.addresses["a"], "root:secret"), (cluster.full_addresses["a"], "worker:word")):
-        with pytest.raises(grpc.RpcError) as denial:
-            pool.call_at(address, user, "PutPoolItem", key="denied")
-        assert denial.value.code() == grpc.StatusCode.PERMISSION_DENIED
+    with pytest.raises(grpc.RpcError, match="serves only workers"):
+        block_on(lambda: put_item(cluster.addresses["a"], ROOT, pool.name))
+    with pytest.raises(grpc.RpcError, match="lacks a permission"):
+        block_on(lambda: put_item(cluster.operator_addresses["a"], Login("worker", "word"), pool.name))
 
     # The least permission is also enough to drain, and to start.
     pool.workers["two"].terminate()
@@ -137,7 +117,7 @@ def test_workers_keep_their_items_while_the_settings_are_turned_on(pool: RightsP
     pool.settle(one=len(runs) // 2, three=len(runs) // 2)
 
 
-def test_a_worker_without_the_permission_fails_at_its_start(pool: RightsPool, cluster: RightsCluster) -> None:
+def test_a_worker_without_the_permission_fails_at_its_start(pool: Pool, cluster: RightsCluster) -> None:
     cluster.add_worker_user("another")
     for name in cluster.members:
         cluster.turn_settings_on(name)
