@@ -90,10 +90,6 @@ impl Shard {
     }
 }
 
-pub async fn run_shard<ItemOrCopy>(_: ItemOrCopy) -> Result<(), HandlerError> {
-    any()
-}
-
 pub async fn process(key: &str, payload: &[u8], token: u64) -> Result<(), HandlerError> {
     any()
 }
