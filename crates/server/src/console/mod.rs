@@ -15,7 +15,7 @@ mod table_sizes;
 mod warnings;
 mod workers;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hyper::body::Bytes;
 use prost::Message;
@@ -69,7 +69,7 @@ impl Console {
                 replica: sources.replica.clone(),
                 session_stream_lookup: &sources.session_stream_lookup,
                 program: &sources.environment.program,
-                history: Mutex::default(),
+                history: parking_lot::Mutex::default(),
                 listener: sources.listener.as_deref(),
             };
             let table_sizes = TableSizes::default();
