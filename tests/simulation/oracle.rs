@@ -299,7 +299,7 @@ impl Oracle {
     pub(crate) fn take_trace(&self) -> String {
         self.0
             .try_lock()
-            .map_or_else(|_| String::new(), |mut state| std::mem::take(&mut state.trace))
+            .map_or_else(String::new, |mut state| std::mem::take(&mut state.trace))
     }
 
     pub(crate) fn finish(&self) -> Results {

@@ -7,10 +7,11 @@ mod power;
 mod slow_disks;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate::MemoryDisk;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -41,7 +41,7 @@ fn all_keys() -> RangeRequest {
 
 fn delivery<M>(response: &Response<M>) -> ChunkStream<Bytes> {
     let chunks = response.extensions().get::<Chunks>().unwrap();
-    chunks.0.lock().unwrap().take().unwrap()
+    chunks.0.lock().take().unwrap()
 }
 
 async fn read_all(kv: &Kv<TestReplica>) -> Result<ChunkStream<Bytes>, Status> {
