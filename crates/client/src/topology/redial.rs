@@ -61,7 +61,7 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
             connection = success_of(&mut late_attempt) => Ok(connection),
             connected = next_attempt => connected,
         };
-        let mut lifetime = Duration::ZERO;
+        let (mut lifetime, has_failed) = (Duration::ZERO, connected.is_err());
         let why = match connected {
             // The balancer has other replicas, and this one may take long to start.
             Ok(connection) if connection.first_report.cluster.is_none() && topology.is_behind_balancer() => {
@@ -91,7 +91,7 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         let is_retired = why == RETIRED;
         topology.on_connection_lost(&address, why);
         let is_disconnected = topology.is_disconnected();
-        seems_dead = has_broken && lifetime.is_zero() && !is_disconnected;
+        seems_dead = has_broken && has_failed && !is_disconnected;
         failures = if is_disconnected { failures + 1 } else { 0 };
         // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
