@@ -32,7 +32,6 @@ const CATALOG_READS: &str = "DescribeDatabase HasDatabase ListDatabases Describe
 const METHODS: &[(User, Port, &str, &str)] = &[
     (Anonymous, Both, "grpc.health.v1.Health", "Check Watch"),
     (Anonymous, Both, "grpc.reflection.v1.ServerReflection", "ServerReflectionInfo"),
-    (Anonymous, Both, "grpc.reflection.v1alpha.ServerReflection", "ServerReflectionInfo"),
     (Anonymous, Operators, "quorate.proxy.v1.Proxy", "Hello Features Heartbeat"),
     (NoRole, Both, "quorate.proxy.v1.Proxy", "RenewToken"),
 
@@ -113,8 +112,8 @@ const METHODS: &[(User, Port, &str, &str)] = &[
     (Manager, Operators, "quorate.v1.Writes", "Write"),
 ];
 
-/// The services that are served without a file in `proto`.
-pub(super) const UNDECLARED: [&str; 2] = ["/quorate.proxy.v1.", "/grpc.reflection.v1alpha."];
+/// The service that has no file in `proto`.
+pub(super) const UNDECLARED: &str = "/quorate.proxy.v1.Proxy/";
 
 /// (the start of the paths of etcd's JSON gateway, the service, `end of the path=method` separated by spaces)
 #[rustfmt::skip]

@@ -239,6 +239,7 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_is_admitted_only_for_its_users_and_at_its_ports() {
+    let mut failures = Vec::new();
     for (replicas, authentication, has_operator_port) in [
         (1, Authentication::On, false),
         (1, Authentication::RequireLogin, false),
@@ -253,13 +254,15 @@ async fn every_call_is_admitted_only_for_its_users_and_at_its_ports() {
         };
         let mut fixture = Fixture::start(setup).await;
         fixture.check_every_place().await;
-        assert!(
-            fixture.failures.is_empty(),
-            "{setup:?}:\n{}",
-            fixture.failures.join("\n")
+        failures.extend(
+            fixture
+                .failures
+                .iter()
+                .map(|failure| format!("{setup:?}: {failure}")),
         );
         fixture.cluster.stop().await;
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]
@@ -287,7 +290,7 @@ fn the_tables_list_every_method_once() {
     }
     let mut paths = BTreeSet::from_iter(methods().into_iter().map(|method| method.path));
     assert_eq!(paths.len(), methods().len());
-    paths.retain(|path| !UNDECLARED.iter().any(|start| path.starts_with(start)));
+    paths.retain(|path| !path.starts_with(UNDECLARED));
     let different: Vec<_> = declared.symmetric_difference(&paths).collect();
     assert!(
         different.is_empty(),
