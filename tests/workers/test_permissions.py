@@ -1,4 +1,4 @@
-"""A cluster with `require_permissions`, whose workers have only a worker's permission."""
+"""Routers in a cluster with `require_permissions`. test_rights.py has the workers."""
 
 import os
 import signal
@@ -42,24 +42,6 @@ def cluster(built: Callable[[str], str], tmp_path: Path) -> Iterator[Cluster]:
         etcdctl(cluster, "user grant-role worker workers")
         etcdctl(cluster, "auth enable")
         yield cluster
-
-
-def test_a_worker_keeps_its_items_while_the_setting_is_turned_on_and_through_a_failover(pool: Pool, cluster: Cluster) -> None:
-    grant(pool)
-    pool.put("a")
-    pool.start("one", ttl=600, **LOGIN)
-    before = pool.settle(one=1)
-    require_permissions(cluster)
-    cluster.kill(cluster.leader())
-    pool.put("b")
-    assert before < pool.settle(one=2)
-
-
-def test_a_worker_without_the_permission_fails_at_its_start(pool: Pool, cluster: Cluster) -> None:
-    require_permissions(cluster)
-    worker = pool.start("one", stderr=subprocess.PIPE, **LOGIN)
-    assert f"read /quorate/pools/{pool.name}" in worker.communicate(timeout=WAIT_SECONDS)[1]
-    assert worker.returncode == 1
 
 
 @pytest.mark.parametrize("program", ["python", "go"], indirect=True)
