@@ -9,7 +9,7 @@ use crate::test_cluster::{TIMEOUT, TestCluster, quorate, run, words};
 const DENIAL: &str = "this port serves only workers; use a replica's operator_address";
 
 async fn start() -> TestCluster {
-    TestCluster::with_flags(3, &words("--operator-address 0 --log info --log-format json")).await
+    TestCluster::with_flags(3, &words("--operator-address :0 --log info --log-format json")).await
 }
 
 fn operator_address(replica: &Process) -> String {
