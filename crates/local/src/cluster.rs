@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_client::{Client, Leader};
+use quorate_client::{Client, Error, Leader};
 use quorate_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -211,6 +211,8 @@ async fn why_not_ready(client: &Client, processes: &[&Process], leader: &Leader)
         };
         let status = match client.cluster().status(node).await {
             Ok(status) => status,
+            // With `operator_address`, the client port serves no status.
+            Err(Error::Denied { .. }) if process.is_ready().await => continue,
             Err(error) => return Some(format!("replica {} returned no status: {error}", process.name)),
         };
         let known = status.topology.and_then(|topology| topology.leader);
