@@ -55,7 +55,10 @@ async fn dev_survives_a_hangup_under_nohup() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_containers_first_process_ends_on_a_signal_before_its_replica_starts() {
-    use tokio::net::unix::pipe::OpenOptions;
+    use std::fs::read_to_string;
+    use std::io::Write;
+    use std::os::fd::OwnedFd;
+    use std::os::unix::net::UnixStream;
 
     use crate::cluster::WAIT;
 
@@ -74,37 +77,25 @@ async fn a_containers_first_process_ends_on_a_signal_before_its_replica_starts()
     {
         return eprintln!("skipped: this user cannot create a PID namespace");
     }
-    // The program waits for its settings, which never arrive.
-    let directory = tempfile::tempdir().unwrap();
-    let config = directory.path().join("config");
-    assert!(
-        Command::new("mkfifo")
-            .arg(&config)
-            .status()
-            .await
-            .unwrap()
-            .success()
-    );
+    // The program blocks while it reports the wrong setting, because its standard error is full.
+    let (mut full, _reader) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(&[0; 1_024]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
     let mut command = unshare();
-    let mut parent = command
-        .arg(binary("first"))
-        .args(["serve", "--config"])
-        .arg(&config)
-        .spawn()
-        .unwrap();
-    let _writer = WAIT
-        .until("the reader", async || {
-            OpenOptions::new().open_sender(&config).ok()
+    command.arg(binary("first")).args(["serve", "--profile=moon"]);
+    let mut parent = command.stderr(OwnedFd::from(full)).spawn().unwrap();
+    let children = format!("/proc/{0}/task/{0}/children", parent.id().unwrap());
+    let child = WAIT
+        .until("the program handles SIGTERM", async || {
+            let child = read_to_string(&children).ok()?.trim().parse().ok()?;
+            let status = read_to_string(format!("/proc/{child}/status")).ok()?;
+            let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
+            let caught = u64::from_str_radix(caught.trim(), 16).ok()?;
+            Pid::from_raw(child).filter(|_| caught & (1 << (Signal::TERM.as_raw() - 1)) != 0)
         })
         .await;
-
-    let children =
-        std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", parent.id().unwrap())).unwrap();
-    kill_process(
-        Pid::from_raw(children.trim().parse().unwrap()).unwrap(),
-        Signal::TERM,
-    )
-    .unwrap();
+    kill_process(child, Signal::TERM).unwrap();
     assert_eq!(
         timeout(LONG, parent.wait()).await.unwrap().unwrap().code(),
         Some(143)
