@@ -5,8 +5,8 @@
 //! reserved: a replica that finds its port in use reports that and exits.
 
 use std::net::TcpListener;
+use std::sync::{Mutex, PoisonError};
 
-use parking_lot::Mutex;
 use rand::RngExt;
 
 use crate::error::LocalError;
@@ -26,7 +26,7 @@ pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
     else {
         return Err(error);
     };
-    let mut next = NEXT.lock();
+    let mut next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
     for _ in 0..ATTEMPTS {
         let start = match next.take() {
             Some(port) if port <= last_start => port,
