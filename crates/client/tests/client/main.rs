@@ -17,6 +17,7 @@ mod fleet;
 mod former_names;
 mod leader;
 mod model;
+mod network;
 mod replica;
 mod seeds;
 mod session;
