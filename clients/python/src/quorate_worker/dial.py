@@ -42,13 +42,13 @@ class Connection:
     relayed: bool = False
     # Whether the replica's release forwards calls.
     forwards: bool = False
-    # Whether this is the replica's address for operators.
-    is_operator_port: bool = False
     # The channel belongs to another connection.
     shared: bool = False
     # The times of the last report, and of the last message of any call.
     reported_at: float = field(default_factory=time.monotonic)
     heard_at: float = field(default_factory=time.monotonic)
+    # Whether this is the replica's address for operators.
+    is_operator_port: bool = False
     last_report: Topology = field(init=False)
 
     def __post_init__(self) -> None:
