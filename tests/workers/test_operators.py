@@ -34,10 +34,11 @@ def test_a_followers_address_works_through_a_failover(cluster, built):
     try:
         pool = Pool(channel, "p")
         for when in ("before", "after"):
+            if when == "after":
+                cluster.kill(leader)
             block_on(lambda when=when: pool.put(f"python-{when}", b""))
             result = put_in_go(seed, f"go-{when}")
             assert result.returncode == 0, result.stderr
-            cluster.kill(leader)
         keys = [item.key for item in block_on(pool.list)]
         assert keys == ["go-after", "go-before", "python-after", "python-before"]
     finally:
