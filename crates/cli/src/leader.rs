@@ -68,6 +68,8 @@ async fn confirmed_leader(client: &Client) -> Result<Leader, Failure> {
     let request = v1::ListDatabasesRequest { page: Some(page) };
     match client.root().list_databases(request).await {
         Ok(_) => {}
+        // A pool's user may not read the catalog. That denial also needs a recent contact with a majority.
+        Err(Error::Denied { message }) if message.contains("grant-permission") => {}
         Err(error @ Error::Unavailable { .. }) => {
             return Err(Failure::Unavailable(format!(
                 "no leader with a majority: {} claims to be the leader, but a read got no response \

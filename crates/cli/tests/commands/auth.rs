@@ -120,3 +120,21 @@ async fn root_lists_and_removes_a_member_that_has_not_started() {
     as_root(&["member", "remove", "b"]);
     assert_eq!(client.cluster().pending_members().await.unwrap(), []);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_user_can_find_the_leader_while_permissions_are_required() {
+    let cluster = TestCluster::with_flags(1, &["--require-permissions"]).await;
+    let address = &cluster.local.seeds()[0];
+    let add = AuthUserAddRequest {
+        name: "worker".to_owned(),
+        password: "word".to_owned(),
+        ..AuthUserAddRequest::default()
+    };
+    let mut auth = AuthClient::connect(format!("http://{address}")).await.unwrap();
+    auth.user_add(add).await.unwrap();
+    enable_auth(address).await;
+    let shown = cluster.succeeds(&["leader", "show", "--user", "worker:word"]);
+    assert!(shown.contains(address), "{shown}");
+    let error = cluster.fails(&["leader", "show", "--user", "worker:guess"]);
+    assert!(error.contains("wrong user name or password"), "{error}");
+}
