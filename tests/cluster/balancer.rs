@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate::{Coordinator, MemoryLatency, NodeId};
 use quorate_client::{Client, RoleState, Session, SessionState, v1};
 use quorate_host::{BoxFuture, Listener, Network, Stream};
+use quorate_test_network::TestNetwork;
 use tokio::time::{Instant, sleep};
 
 use crate::proxy::memory_network::{Action, MemoryNetwork};
@@ -18,7 +19,7 @@ const ADDRESS: &str = "balancer:2379";
 
 /// Sends the connections to `hosts` in turn. No other address responds.
 struct Balancer {
-    inner: MemoryNetwork,
+    inner: TestNetwork,
     hosts: Vec<u64>,
     dials: AtomicUsize,
 }
@@ -75,7 +76,7 @@ impl Setup {
         connect(
             ADDRESS,
             Balancer {
-                inner: self.network.clone(),
+                inner: self.network.inner.clone(),
                 hosts: hosts.to_vec(),
                 dials: AtomicUsize::new(0),
             },
@@ -155,7 +156,7 @@ async fn a_forgotten_connection_costs_no_role() {
     let setup = Setup::new().await;
     let mut holders = Vec::new();
     let clients = [
-        connect("a:2379", setup.network.clone()),
+        connect("a:2379", setup.network.inner.clone()),
         setup.balanced(&[1]),
         setup.balanced(&[3, 2]),
     ];

@@ -67,7 +67,7 @@ impl Setup {
             })
             .await;
         let client = Client::builder(["a:2379"])
-            .network(Arc::new(network.clone()))
+            .network(Arc::new(network.inner.clone()))
             .connect()
             .unwrap();
         client.pool("p").put("key", "", 1).await.unwrap();

@@ -28,7 +28,7 @@ fn address(host: u64) -> String {
 }
 
 fn connect(network: &MemoryNetwork, host: u64) -> Client {
-    let builder = Client::builder([address(host)]).network(Arc::new(network.clone()));
+    let builder = Client::builder([address(host)]).network(Arc::new(network.inner.clone()));
     builder.deadline(60 * SECOND).connect().unwrap()
 }
 
@@ -116,7 +116,7 @@ impl Setup {
     }
 
     async fn request_tunnel(&self, host: u64, node: u64) -> (String, Stream) {
-        let (mut stream, mut response) = (self.network.dial(&address(host)).await.unwrap(), [0; 64]);
+        let (mut stream, mut response) = (self.network.inner.dial(&address(host)).await.unwrap(), [0; 64]);
         let request = format!("CONNECT node-{node}.quorate.invalid:443 HTTP/1.1\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let length = stream.read(&mut response).await.unwrap();

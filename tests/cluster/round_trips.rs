@@ -10,18 +10,34 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_client::Client;
 use tokio::time::{Instant, sleep};
 
-use crate::proxy::memory_network::MemoryNetwork;
+use crate::proxy::memory_network::{Action, MemoryNetwork};
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
+
+/// Each dial takes a round trip. What the first host of `lossy` sends to the peer port of the second is dropped,
+/// and closes its connection.
+fn set_faults(network: &MemoryNetwork, lossy: Option<(usize, usize)>) {
+    network.inner.set_fault(move |flow, bytes| {
+        let is_lossy = lossy == Some((flow.caller, flow.callee)) && flow.address.port() == 2380;
+        match bytes.is_empty() {
+            true => Action::Delay(ROUND_TRIP),
+            false if is_lossy && !flow.is_response => Action::Reset,
+            false => Action::Pass,
+        }
+    });
+}
 
 /// The round trips from the leader's crash to the response to a later write: for the Rust client, or for an etcd client
 /// at the follower that lacks the last entry, and so does not win.
 async fn takeover(uses_etcd_api: bool, lagging_offset: u8) -> f64 {
-    let network = MemoryNetwork::with_round_trip(ROUND_TRIP);
+    let network = MemoryNetwork::default();
+    network.inner.settings().relayed_ports = None;
+    network.inner.delay(|_| ROUND_TRIP / 2);
+    set_faults(&network, None);
     let mut replicas = network
         .cluster(&["a", "b", "c"], 1, MemoryLatency::default())
         .await;
-    let client = Client::builder(["a:2379"]).network(Arc::new(network.clone()));
+    let client = Client::builder(["a:2379"]).network(Arc::new(network.inner.clone()));
     let pool = client.connect().unwrap().pool("pool");
     sleep(Duration::from_secs(10)).await;
     let is_leader = |replica: &Coordinator| replica.replica().leadership().borrow().is_me;
@@ -36,7 +52,7 @@ async fn takeover(uses_etcd_api: bool, lagging_offset: u8) -> f64 {
     pool.put("before", "", 1).await.unwrap();
     sleep(Duration::from_secs(1)).await;
 
-    network.drop_peer_traffic(leader, lagging);
+    set_faults(&network, Some((leader.into(), lagging.into())));
     let later_write = async {
         sleep(ROUND_TRIP).await;
         drop(replicas.remove(position.into()));

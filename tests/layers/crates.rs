@@ -208,6 +208,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate",
         ],
     ),
+    ("quorate-test-network", &["quorate-host"]),
     ("quorate-wait", &[]),
     // The test crates may depend on any workspace crate.
     ("quorate-testkit", &["*"]),

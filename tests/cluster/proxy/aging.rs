@@ -69,7 +69,7 @@ impl Program {
             keep_suspended: false,
             standby_for: vec!["session/active".to_owned()],
         };
-        let mut proxy = Proxy::start_on(Arc::new(network.clone()), settings)
+        let mut proxy = Proxy::start_on(Arc::new(network.inner.clone()), settings)
             .await
             .unwrap();
         proxy.start_fence(|| false);

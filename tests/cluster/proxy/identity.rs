@@ -102,7 +102,7 @@ async fn a_channel_of_the_rust_client_does_not_redial_into_another_cluster() {
         LastReadError::default(),
     );
     let (channel, _) =
-        connect_lazy_with_keepalive(endpoint, Arc::new(network.clone()), &error, SECOND, SECOND);
+        connect_lazy_with_keepalive(endpoint, Arc::new(network.inner.clone()), &error, SECOND, SECOND);
     sleep(3 * SECOND).await;
     let mut kv = KvClient::new(channel);
     kv.put(put("key")).await.unwrap();

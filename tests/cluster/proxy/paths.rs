@@ -147,7 +147,7 @@ async fn slow_lookups_dials_and_first_responses_succeed_in_the_end() {
     for (lookup, dial, settings) in [(6, 0, 0), (0, 5, 0), (0, 0, 10)] {
         let network = MemoryNetwork::default();
         let _cluster = network.cluster(&["a"], 1, MemoryLatency::default()).await;
-        network.set_lookup_delay(lookup * SECOND);
+        network.inner.settings().lookup_delay = lookup * SECOND;
         network.set_fault(move |packet| match &packet.bytes[..] {
             [] => Action::Delay(dial * SECOND),
             // The SETTINGS frame, with which the replica's side of a connection begins.

@@ -4,14 +4,14 @@ use std::ops::{Deref, Range};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_client::{Client, Error, v1};
+use quorate_test_network::TestNetwork;
 use tokio::task::JoinHandle;
 
 use crate::model::{Model, address};
-use crate::network::MemoryNetwork;
 use crate::replica::Replica;
 
 pub(crate) struct Cluster {
-    pub(crate) network: MemoryNetwork,
+    pub(crate) network: TestNetwork,
     model: Arc<Mutex<Model>>,
     replicas: Vec<Replica>,
 }
@@ -21,7 +21,7 @@ impl Cluster {
     pub(crate) async fn leaderless(nodes: u64) -> Self {
         let model = Arc::new(Mutex::new(Model::default()));
         model.lock().unwrap().result_cache_size = 1024;
-        let network = MemoryNetwork::default();
+        let network = TestNetwork::new();
         let replicas: Vec<Replica> = (1..=nodes)
             .map(|node| Replica::new(node, nodes, Arc::clone(&model)))
             .collect();

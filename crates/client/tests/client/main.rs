@@ -17,7 +17,6 @@ mod fleet;
 mod former_names;
 mod leader;
 mod model;
-mod network;
 mod replica;
 mod seeds;
 mod session;

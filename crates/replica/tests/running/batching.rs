@@ -8,11 +8,11 @@ use quorate_coordinator::AllocId;
 use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
+use quorate_test_network::TestNetwork;
 use tokio::time::Instant;
 
 use crate::harness::in_30s;
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const WRITES: u32 = 20;
 const SYNC: Duration = Duration::from_millis(1);

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use quorate_replica::{Profile, Replica, SnapshotEvery};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
+use quorate_test_network::TestNetwork;
 use quorate_types::Index;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{create_database, in_30s, put};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const DELAY_MAX: Duration = Duration::from_millis(10);
 /// After this many writes, earlier requests at a follower no longer make its commits prompt.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
+use quorate_test_network::TestNetwork;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{WAIT, in_30s, put};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const PROFILES: [Profile; 3] = [Profile::Zone; 3];
 const LAGGING: usize = 2;

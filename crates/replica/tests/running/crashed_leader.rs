@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use quorate_replica::{ChangeReason, Profile};
+use quorate_test_network::TestNetwork;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{create_database, in_30s};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 /// A sync takes up to 2 ms. A failover has five in a row: three for votes, the first entry and the write.
 const OUTAGE_MAX: Duration = Duration::from_millis(12);

@@ -1,16 +1,15 @@
 //! Clusters in which one replica runs, but is far slower than the others. Replica 0 leads, and the clock is paused.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_replica::{ContactState, Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
+use quorate_test_network::{Flow, TestNetwork};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{WAIT, in_30s, put};
 use crate::paused;
-use crate::test_network::{Flow, TestNetwork};
 
 const SECOND: Duration = Duration::from_secs(1);
 const LATE: Duration = Duration::from_millis(120);
@@ -20,7 +19,7 @@ fn is_large(flow: Flow) -> bool {
 }
 
 struct Cluster {
-    network: Arc<TestNetwork>,
+    network: TestNetwork,
     disks: Vec<MemoryDisk>,
     replicas: Vec<Replica>,
 }

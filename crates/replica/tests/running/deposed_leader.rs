@@ -4,15 +4,14 @@
 //! stands for a process that was frozen: it still believes that it leads when its successor has acknowledged
 //! a write.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{Profile, Replica};
+use quorate_test_network::{Flow, TestNetwork};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{WAIT, create_database, in_30s};
 use crate::paused;
-use crate::test_network::{Flow, TestNetwork};
 
 const OLD_LEADER: usize = 0;
 /// The database that only the new leader has created.
@@ -25,7 +24,7 @@ fn touches_old(flow: Flow) -> bool {
 }
 
 /// Isolates the leader while its last entry's acknowledgements are in flight. Its successor commits a write.
-async fn depose(network: &Arc<TestNetwork>) -> Vec<Replica> {
+async fn depose(network: &TestNetwork) -> Vec<Replica> {
     let replicas = paused::cluster(network, &[Profile::Zone, Profile::Lan, Profile::Lan]).await;
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
     let old = replicas[OLD_LEADER].clone();

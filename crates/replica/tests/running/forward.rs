@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use quorate_coordinator::{AllocId, CoordinatorRejection, CoordinatorReply};
 use quorate_machine::{Command, Outcome, Rejection, Reply};
 use quorate_replica::{Profile, Replica, Unavailable};
+use quorate_test_network::TestNetwork;
 use quorate_types::limits::{CLIENT_IDLE_MS, PROPOSALS_IN_FLIGHT_MAX};
 use quorate_wait::Wait;
 use tokio::task::JoinSet;
@@ -15,7 +16,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{TIMEOUT, TestCluster, WAIT, create_database, in_30s};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const IDS_PER_WRITE: u64 = 3;
 

@@ -7,11 +7,11 @@ use quorate_coordinator::AllocId;
 use quorate_machine::Command;
 use quorate_replica::{ContactState, Profile, Readiness, Replica, Role, SnapshotEvery};
 use quorate_store::MemoryDisk;
+use quorate_test_network::{Flow, TestNetwork};
 use tokio::time::sleep;
 
 use crate::harness::{WAIT, in_30s};
 use crate::paused;
-use crate::test_network::{Flow, TestNetwork};
 
 /// The replicas that have lost the leader.
 fn lost(replicas: &[Replica]) -> Vec<usize> {

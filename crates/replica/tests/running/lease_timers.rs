@@ -3,18 +3,17 @@
 //! that is now unresponsive.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_coordinator::{Worker, WorkerKind};
 use quorate_kv::KvCommand;
 use quorate_machine::Command;
 use quorate_replica::{HolderEvent, HolderEventKind, Profile, Replica};
+use quorate_test_network::TestNetwork;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{WAIT, in_30s};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const TTL_S: u64 = 10;
 const TTL: Duration = Duration::from_secs(TTL_S);
@@ -24,7 +23,7 @@ const CONNECTION: u64 = 1;
 
 /// Three replicas, of which the first leads at the start, and one etcd lease.
 struct Cluster {
-    network: Arc<TestNetwork>,
+    network: TestNetwork,
     replicas: Vec<Replica>,
 }
 

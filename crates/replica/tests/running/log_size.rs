@@ -6,10 +6,10 @@ use quorate_kv::KvPut;
 use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::MemoryDisk;
+use quorate_test_network::TestNetwork;
 
 use crate::harness::{TestCluster, WAIT, in_30s, put_command};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 /// A put of 1 MiB under a lease that does not exist, so that the log grows and the state does not.
 pub(crate) fn large_entry() -> Command {

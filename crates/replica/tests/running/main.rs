@@ -39,7 +39,6 @@ mod sick_followers;
 mod slow_connections;
 mod slow_disks;
 mod stale_dns;
-mod test_network; // Helper: an in-memory network whose traffic a test can block.
 mod timestamps;
 mod transfers;
 mod uncast_votes;

@@ -1,18 +1,19 @@
 //! Helpers that start whole clusters on a paused clock, over a network whose traffic a test can block.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_host::{SystemClock, entropy};
+use quorate_host::{Network, SystemClock, entropy};
 use quorate_replica::{
     Listeners, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
 };
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
+use quorate_test_network::TestNetwork;
 use quorate_types::MemberName;
 use tokio::time::sleep;
 
 use crate::harness::{WAIT, in_30s};
-use crate::test_network::TestNetwork;
 
 /// Runs `test` on one thread, with a paused clock and seeded randomness.
 pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
@@ -23,7 +24,7 @@ pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
 }
 
 /// Starts one replica for each timing profile, and makes the first replica the leader.
-pub(crate) async fn cluster(network: &Arc<TestNetwork>, profiles: &[Profile]) -> Vec<Replica> {
+pub(crate) async fn cluster(network: &TestNetwork, profiles: &[Profile]) -> Vec<Replica> {
     let stores: Vec<_> = profiles.iter().map(|_| store(&MemoryDisk::new())).collect();
     cluster_with_stores(network, profiles, &stores, SnapshotEvery::default()).await
 }
@@ -33,7 +34,7 @@ pub(crate) fn store(disk: &MemoryDisk) -> Arc<dyn Store> {
 }
 
 pub(crate) async fn cluster_with_stores(
-    network: &Arc<TestNetwork>,
+    network: &TestNetwork,
     profiles: &[Profile],
     stores: &[Arc<dyn Store>],
     snapshot: SnapshotEvery,
@@ -47,7 +48,7 @@ pub(crate) async fn cluster_with_stores(
 
 /// `orphan_grace` is how long an etcd lease outlives its client's broken connection; `None` means its TTL.
 pub(crate) async fn cluster_with_orphan_grace(
-    network: &Arc<TestNetwork>,
+    network: &TestNetwork,
     profiles: &[Profile],
     orphan_grace: Option<Duration>,
 ) -> Vec<Replica> {
@@ -76,8 +77,13 @@ async fn make_first_replica_leader(replicas: Vec<Replica>) -> Vec<Replica> {
     replicas
 }
 
+/// The network numbers its hosts by the last byte.
+fn ip(index: usize) -> IpAddr {
+    IpAddr::from([127, 0, 1, u8::try_from(index).unwrap()])
+}
+
 fn member_config(index: usize) -> MemberConfig {
-    let address = |port: u16| format!("127.0.0.{}:{port}", index + 1);
+    let address = |port: u16| SocketAddr::new(ip(index), port).to_string();
     MemberConfig {
         name: MemberName::new(format!("r{index}")).unwrap(),
         client_address: address(2379),
@@ -87,7 +93,7 @@ fn member_config(index: usize) -> MemberConfig {
 }
 
 pub(crate) async fn start(
-    network: &Arc<TestNetwork>,
+    network: &TestNetwork,
     profiles: &[Profile],
     index: usize,
     store: Arc<dyn Store>,
@@ -100,13 +106,13 @@ pub(crate) async fn start(
 }
 
 pub(crate) async fn start_with(
-    network: &Arc<TestNetwork>,
+    network: &TestNetwork,
     profiles: &[Profile],
     index: usize,
     store: Arc<dyn Store>,
     configure: impl FnOnce(&mut ReplicaConfig),
 ) -> Replica {
-    let (me, network) = (member_config(index), network.host(index));
+    let (me, network) = (member_config(index), Arc::new(network.at(ip(index))));
     let listeners = Listeners {
         liveness: network.listen(&me.liveness_address).await.unwrap(),
         peer: network.listen(&me.peer_address).await.unwrap(),

@@ -2,19 +2,18 @@
 //! controls DNS.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::net::IpAddr;
+use std::ops::DerefMut;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, SystemClock};
+use quorate_host::{Network, SystemClock};
 use quorate_replica::{
     Listeners, MemberChange, MemberConfig, NetworkAndClock, Profile, Readiness, Replica, ReplicaConfig,
 };
 use quorate_store::{MemoryDisk, MemoryLatency, RepairableStore, Store};
+use quorate_test_network::{Action, Settings, TestNetwork};
 use quorate_types::MemberName;
-use tokio::io::duplex;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{WAIT, create_database, in_30s};
@@ -27,23 +26,8 @@ pub(crate) fn pod_host(ordinal: usize) -> String {
 }
 
 #[derive(Default)]
-pub(crate) struct PodNetwork {
-    pub(crate) dns: BTreeMap<String, Vec<IpAddr>>,
-    /// Pairs of source and destination address between which new connections hang.
-    pub(crate) blocked: BTreeSet<(IpAddr, IpAddr)>,
-    /// If set, all connections appear to come from this address, as behind a NAT gateway.
-    pub(crate) nat_source: Option<IpAddr>,
-    pub(crate) lookup_delay: Duration,
-    /// How long a dial takes after the pod has accepted it, as for a TLS handshake.
-    pub(crate) handshake_delay: Duration,
-    /// The addresses that pods have now. A dial to any other address hangs.
-    live: BTreeSet<IpAddr>,
-    listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<Stream>>,
-}
-
-#[derive(Default)]
 pub(crate) struct Pods {
-    net: Arc<Mutex<PodNetwork>>,
+    network: TestNetwork,
     /// If true, the replicas have a static member list instead of `peers_dns`.
     pub(crate) has_static_members: bool,
     /// If true, replicas start on stores that they can repair.
@@ -55,8 +39,8 @@ pub(crate) struct Pods {
 }
 
 impl Pods {
-    pub(crate) fn net(&self) -> MutexGuard<'_, PodNetwork> {
-        self.net.lock().unwrap()
+    pub(crate) fn net(&self) -> impl DerefMut<Target = Settings> {
+        self.network.settings()
     }
 
     pub(crate) fn replica(&self, ordinal: usize) -> &Replica {
@@ -93,8 +77,20 @@ impl Pods {
             self.allocated += 1;
             IpAddr::from([10, 0, 0, self.allocated])
         });
-        self.net().live.insert(ip);
+        self.update_network();
         ip
+    }
+
+    /// Listeners see their callers' addresses, and a dial to an address that no pod has now hangs.
+    fn update_network(&self) {
+        self.net().reports_sources = true;
+        self.net().relayed_ports = Some(&[]);
+        let live: Vec<IpAddr> = self.ips.values().copied().collect();
+        self.network
+            .set_fault(move |dial, _| match live.contains(&dial.address.ip()) {
+                true => Action::Pass,
+                false => Action::Stall,
+            });
     }
 
     /// Starts a pod of a set whose first three pods form the cluster. DNS does not change.
@@ -130,8 +126,7 @@ impl Pods {
     /// Starts a replica on the IP address and volume of pod `slot`. `config` may be that of another pod.
     pub(crate) async fn start_in_slot(&mut self, slot: usize, config: ReplicaConfig) {
         let ip = self.schedule(slot);
-        let net = Arc::clone(&self.net);
-        let network: Arc<dyn Network> = Arc::new(Pod { ip, net });
+        let network = Arc::new(self.network.at(ip));
         let listeners = Listeners {
             liveness: network.listen(&format!("{ip}:2382")).await.unwrap(),
             peer: network.listen(&format!("{ip}:2380")).await.unwrap(),
@@ -159,8 +154,8 @@ impl Pods {
     /// Stops the process and gives up the address.
     pub(crate) async fn delete(&mut self, ordinal: usize) {
         self.stop(ordinal).await;
-        let ip = self.ips.remove(&ordinal).unwrap();
-        self.net().live.remove(&ip);
+        self.ips.remove(&ordinal).unwrap();
+        self.update_network();
     }
 
     pub(crate) fn wipe(&mut self, ordinal: usize) {
@@ -202,87 +197,5 @@ impl Pods {
             .propose_anywhere(create_database(name), in_30s())
             .await;
         written.unwrap().0.unwrap();
-    }
-}
-
-struct Pod {
-    ip: IpAddr,
-    net: Arc<Mutex<PodNetwork>>,
-}
-
-impl Pod {
-    /// `None` if the dial hangs.
-    fn connect(&self, to: SocketAddr) -> Option<io::Result<Stream>> {
-        let net = self.net.lock().unwrap();
-        if !net.live.contains(&to.ip()) || net.blocked.contains(&(self.ip, to.ip())) {
-            return None;
-        }
-        let (dialled, accepted) = duplex(64 * 1024);
-        let source = SocketAddr::new(net.nat_source.unwrap_or(self.ip), 40_000);
-        let accepted = Stream::new(accepted).coming_from(source);
-        Some(match net.listeners.get(&to) {
-            Some(backlog) if backlog.send(accepted).is_ok() => Ok(Stream::new(dialled)),
-            _ => Err(io::ErrorKind::ConnectionRefused.into()),
-        })
-    }
-}
-
-/// Unlike `sleep`, this does not yield for a delay of zero.
-async fn wait(delay: Duration) {
-    if !delay.is_zero() {
-        sleep(delay).await;
-    }
-}
-
-impl Network for Pod {
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move {
-            if let Ok(address) = address.parse() {
-                return Ok(vec![address]);
-            }
-            let (host, port) = address.rsplit_once(':').unwrap();
-            let port = port.parse().unwrap();
-            let delay = self.net.lock().unwrap().lookup_delay;
-            wait(delay).await;
-            let ips = self.net.lock().unwrap().dns.get(host).cloned();
-            let ips = ips.ok_or(io::ErrorKind::NotFound)?;
-            Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
-        })
-    }
-
-    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move {
-            let to = self.resolve(address).await?[0];
-            match self.connect(to) {
-                Some(connected) => {
-                    let (stream, delay) = (connected?, self.net.lock().unwrap().handshake_delay);
-                    wait(delay).await;
-                    Ok(stream)
-                }
-                None => std::future::pending().await,
-            }
-        })
-    }
-
-    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        let (sender, connections) = mpsc::unbounded_channel();
-        let address = address.parse().unwrap();
-        self.net.lock().unwrap().listeners.insert(address, sender);
-        Box::pin(async move { Ok(Listener::new(Backlog { connections, address })) })
-    }
-}
-
-struct Backlog {
-    connections: mpsc::UnboundedReceiver<Stream>,
-    address: SocketAddr,
-}
-
-impl Listen for Backlog {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
-        Box::pin(async move { Ok(self.connections.recv().await.ok_or(io::ErrorKind::NotConnected)?) })
-    }
-
-    fn local_address(&self) -> io::Result<String> {
-        Ok(self.address.to_string())
     }
 }

@@ -1,22 +1,21 @@
 //! Leader priorities, and what outranks them.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{Profile, Replica, ReplicaConfig, ReplicaInternals};
 use quorate_store::MemoryDisk;
+use quorate_test_network::TestNetwork;
 use quorate_types::Term;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{WAIT, in_30s, put};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 /// Longer than a healthy replica waits for the leadership.
 const TRANSFER_DELAY: Duration = Duration::from_secs(14);
 
 struct Cluster {
-    network: Arc<TestNetwork>,
+    network: TestNetwork,
     priorities: [i32; 3],
     disks: [MemoryDisk; 3],
     replicas: Vec<Replica>,

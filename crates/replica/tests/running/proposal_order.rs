@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_replica::{Profile, Replica};
+use quorate_test_network::TestNetwork;
 use quorate_types::Index;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::harness::{WAIT, create_database, in_30s};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const NEW_LEADER: usize = 1;
 /// The number of writes sent during the election. Sending them must take less than an election timeout.

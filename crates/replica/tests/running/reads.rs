@@ -6,12 +6,12 @@ use quorate_kv::KvCommand;
 use quorate_machine::Command;
 use quorate_replica::{Profile, SnapshotEvery};
 use quorate_store::{MemoryDisk, Vote};
+use quorate_test_network::TestNetwork;
 use quorate_types::Term;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{TIMEOUT, TestCluster, in_30s};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const LEASE: i64 = 7;
 const TTL_S: u64 = 600;

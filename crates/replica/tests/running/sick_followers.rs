@@ -1,6 +1,5 @@
 //! The log that a leader keeps for a follower that hangs or is slow.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,16 +7,16 @@ use quorate_coordinator::AllocId;
 use quorate_machine::Command;
 use quorate_replica::{Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
+use quorate_test_network::TestNetwork;
 use tokio::time::sleep;
 
 use crate::harness::{WAIT, in_30s, put};
 use crate::log_size::large_entry;
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const PROFILES: [Profile; 3] = [Profile::Region; 3];
 
-async fn cluster(network: &Arc<TestNetwork>, snapshot: SnapshotEvery) -> (Vec<Replica>, [MemoryDisk; 3]) {
+async fn cluster(network: &TestNetwork, snapshot: SnapshotEvery) -> (Vec<Replica>, [MemoryDisk; 3]) {
     let disks = [(); 3].map(|()| MemoryDisk::new());
     let stores = disks.each_ref().map(paused::store);
     (

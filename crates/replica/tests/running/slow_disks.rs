@@ -1,17 +1,16 @@
 //! Clusters whose disks are slower than every timeout. The clock is paused.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_replica::{ChangeReason, Profile, Replica, SnapshotEvery};
 use quorate_store::MemoryDisk;
+use quorate_test_network::TestNetwork;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{WAIT, create_database, in_30s};
 use crate::log_size::large_entry;
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 /// Over ten election timeouts, and long enough that a leader would be replaced by a faster follower.
 const SLOW_SYNC: Duration = Duration::from_secs(3);
@@ -19,7 +18,7 @@ const SLOW_SYNC: Duration = Duration::from_secs(3);
 const FAST: Duration = Duration::from_millis(50);
 
 struct Cluster {
-    network: Arc<TestNetwork>,
+    network: TestNetwork,
     disks: Vec<MemoryDisk>,
     replicas: Vec<Replica>,
 }

@@ -6,13 +6,13 @@ use quorate_coordinator::AllocId;
 use quorate_machine::Command;
 use quorate_replica::{Profile, Replica, SnapshotEvery, TransferError};
 use quorate_store::MemoryDisk;
+use quorate_test_network::TestNetwork;
 use quorate_types::NodeId;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{in_30s, put};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const TARGET: usize = 1;
 

@@ -1,21 +1,20 @@
 //! A restore leaves a replica with a later term's vote for a member that never asked for it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{Profile, Replica, SnapshotEvery};
 use quorate_store::{MemoryDisk, Vote};
+use quorate_test_network::TestNetwork;
 use quorate_types::Term;
 use tokio::time::sleep;
 
 use crate::harness::{create_database, in_30s};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 const RESTORED: usize = 2;
 
 /// Replica 0 leads. [`RESTORED`] restarts with a vote for `named`, and the leader cannot reach it.
-async fn cluster(network: &Arc<TestNetwork>, named: usize) -> Vec<Replica> {
+async fn cluster(network: &TestNetwork, named: usize) -> Vec<Replica> {
     let (profiles, snapshot) = ([Profile::Zone; 3], SnapshotEvery::default());
     let disks = [(); 3].map(|()| MemoryDisk::new());
     let stores = disks.each_ref().map(paused::store);

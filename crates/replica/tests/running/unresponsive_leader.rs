@@ -1,15 +1,14 @@
 //! Tests of how followers detect and replace an unresponsive leader. The clock is paused, so the measured
 //! times depend only on the protocol.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{ChangeReason, Profile, Replica};
+use quorate_test_network::TestNetwork;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{create_database, in_30s};
 use crate::paused;
-use crate::test_network::TestNetwork;
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -41,12 +40,7 @@ async fn write(replica: &Replica, name: &str) -> Duration {
 }
 
 /// Blocks the leader's traffic for `length`. Returns the latency of a write sent to a follower meanwhile.
-async fn pause_leader(
-    network: &Arc<TestNetwork>,
-    replicas: &[Replica],
-    length: Duration,
-    name: &str,
-) -> Duration {
+async fn pause_leader(network: &TestNetwork, replicas: &[Replica], length: Duration, name: &str) -> Duration {
     let leader = leader_index(replicas);
     isolate(network, leader);
     let resume = async {
