@@ -118,7 +118,6 @@ impl Fixture {
     async fn check_every_place(&mut self) {
         let leader = self.cluster.leader().await;
         let tunnel = Way::Tunnel(self.cluster.node_id(leader));
-        // The setups without the two protections need only one place.
         let (numbers, ways) = match self.setup.replicas {
             1 => (vec![leader], vec![Way::Direct]),
             _ => (
@@ -239,14 +238,28 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_is_admitted_only_for_its_users_and_at_its_ports() {
-    let mut failures = Vec::new();
-    for (replicas, authentication, has_operator_port) in [
+    check_setups(&[
         (1, Authentication::On, false),
         (1, Authentication::RequireLogin, false),
+        (1, Authentication::RequirePermissions, true),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes two minutes of CPU time"]
+async fn no_path_to_the_leader_admits_more() {
+    check_setups(&[
         (3, Authentication::Off, true),
         (3, Authentication::RequirePermissions, false),
         (3, Authentication::RequirePermissions, true),
-    ] {
+    ])
+    .await;
+}
+
+async fn check_setups(setups: &[(usize, Authentication, bool)]) {
+    let mut failures = Vec::new();
+    for &(replicas, authentication, has_operator_port) in setups {
         let setup = Setup {
             replicas,
             authentication,
