@@ -69,7 +69,8 @@ impl Setup {
 fn slow_to_accept(cost: Duration) -> impl Fn(&Packet) -> Action {
     let busy_until = Mutex::new(BTreeMap::new());
     move |packet| {
-        if packet.bytes.is_empty() {
+        // A response must not wait for the work on later requests.
+        if packet.bytes.is_empty() || packet.is_response {
             return Action::Pass;
         }
         let (mut busy_until, now) = (busy_until.lock().unwrap(), Instant::now());

@@ -24,6 +24,7 @@ pub(crate) struct Packet {
     pub(crate) dialler: Option<u8>,
     /// Connections to replicas are numbered from 1.
     pub(crate) connection: usize,
+    pub(crate) is_response: bool,
     /// Empty for a dial.
     pub(crate) bytes: Vec<u8>,
 }
@@ -65,6 +66,7 @@ impl MemoryNetwork {
                 host: flow.callee as u64,
                 dialler: u8::try_from(flow.caller).ok(),
                 connection: flow.connection,
+                is_response: flow.is_response,
                 bytes: std::mem::take(bytes),
             };
             let action = fault(&mut packet);
