@@ -56,6 +56,8 @@ pub(crate) struct AttachStream {
     registry: Arc<StreamRegistry>,
     crashes: Arc<CrashDetector>,
     phase: Phase,
+    /// Set after a keepalive. On a busy leader, the next one is always waiting, and would keep updates back for ever.
+    update_goes_first: bool,
 }
 
 #[allow(
@@ -107,6 +109,7 @@ impl AttachStream {
             registry,
             crashes,
             phase: Phase::Opening,
+            update_goes_first: false,
         }
     }
 
@@ -283,8 +286,10 @@ impl AttachStream {
         if self.requests.is_committing() {
             return self.serve_during_commit(session_ended, session, epoch).await;
         }
+        let update_goes_first = std::mem::take(&mut self.update_goes_first);
         let update = async {
             match &guard.notifier {
+                _ if update_goes_first => {}
                 Some(notifier) => notifier.changed().await,
                 None => std::future::pending().await,
             }
@@ -300,7 +305,7 @@ impl AttachStream {
             () = session_ended.cancelled() => return Action::End(closed(Why::Fenced)),
             hint = self.context.wait_for_other_leader() => return Action::End(leader_changed(Some(hint))),
             () = self.context.shutdown_token().cancelled() => return Action::End(shutdown_message(&self.context)),
-            request = self.requests.message() => Wakeup::Request(request),
+            request = self.requests.message(), if !update_goes_first => Wakeup::Request(request),
             permit = update => Wakeup::Update(permit),
         };
         let request = match woken {
@@ -314,6 +319,7 @@ impl AttachStream {
         };
         match request.kind {
             Some(RequestKind::KeepAlive(_)) => {
+                self.update_goes_first = guard.notifier.is_some();
                 self.unless_interrupted(session_ended, self.keep_alive(session, epoch))
                     .await
             }

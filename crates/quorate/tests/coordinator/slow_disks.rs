@@ -115,3 +115,35 @@ async fn a_replaced_stream_abandons_its_commit() {
     new.keep_alive().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn assignments_arrive_while_keepalives_are_always_waiting() {
+    use v1::attach_request::Kind as Request;
+    use v1::attach_response::Kind as Response;
+
+    let cluster = Cluster::start(1).await;
+    cluster.wait_until_idle().await;
+    let mut open = new_session("q1");
+    open.takes_work = Some(v1::TakeWork { revision: 0 });
+    let mut stream = SessionStream::open(&cluster, 0, open).await;
+    stream.expect_opened().await;
+    assert!(matches!(stream.next().await, Ok(Some(Response::Assignments(_)))));
+
+    stream
+        .send(Request::Drain(v1::DrainWorker { draining: true }))
+        .await;
+    for _ in 0..100 {
+        stream.send(Request::KeepAlive(v1::KeepAlive {})).await;
+    }
+    let update = with_timeout(async {
+        loop {
+            match stream.next().await.unwrap().unwrap() {
+                Response::KeptAlive(_) => stream.send(Request::KeepAlive(v1::KeepAlive {})).await,
+                other => break other,
+            }
+        }
+    })
+    .await;
+    assert!(matches!(update, Response::Assignments(update) if update.draining));
+    cluster.stop().await;
+}
