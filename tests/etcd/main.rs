@@ -47,7 +47,6 @@ use libtest_mimic::{Arguments, Failed, Trial};
 use client::SCENARIOS;
 use comparison::Comparison;
 use quorate_testkit::etcd_client::IS_BUILT;
-use resets::ClientLibrary;
 use script::AREAS;
 use servers::Route;
 
@@ -89,10 +88,8 @@ fn main() -> ExitCode {
         let test = async move |etcd_dir: &Path| Box::pin(client::run(scenario, etcd_dir)).await;
         trials.push(trial(name, missing_client(), test));
     }
-    let resets = |library| async move |etcd_dir: &Path| resets::run(library, etcd_dir).await;
     trials.extend([
-        trial("resets_go", None, resets(ClientLibrary::Go)),
-        trial("resets_rust", missing_client(), resets(ClientLibrary::Rust)),
+        trial("resets", missing_client(), resets::run),
         trial("metrics", None, metrics::run),
         trial("redials", None, redials::run),
         trial(

@@ -119,7 +119,16 @@ pub(crate) async fn remaining_ttl(address: &str, id: i64) -> Result<i64, String>
     Ok(response.map_err(|status| status.to_string())?.into_inner().ttl)
 }
 
-pub(crate) async fn run(library: ClientLibrary, etcd_dir: &Path) -> Result<(), String> {
+/// Tests both libraries at once, because each test waits for a minute.
+pub(crate) async fn run(etcd_dir: &Path) -> Result<(), String> {
+    let test = async |library| {
+        let result = reset_holders(library, etcd_dir).await;
+        result.map_err(|error| format!("{library:?}: {error}"))
+    };
+    tokio::try_join!(test(ClientLibrary::Go), test(ClientLibrary::Rust)).map(drop)
+}
+
+async fn reset_holders(library: ClientLibrary, etcd_dir: &Path) -> Result<(), String> {
     let directory = tempfile::tempdir().unwrap();
     let config = cluster_config(directory.path())
         .argument("--lease-orphan-grace=1s")
@@ -175,7 +184,7 @@ pub(crate) async fn run(library: ClientLibrary, etcd_dir: &Path) -> Result<(), S
         .await
         .map_err(|_| "a lease outlives its holder".to_owned())??;
     println!(
-        "{} resets; the lease of a killed holder ended after {:?}",
+        "{library:?}: {} resets; the lease of a killed holder ended after {:?}",
         ROUNDS * usize::from(HOLDERS),
         begun.elapsed()
     );
