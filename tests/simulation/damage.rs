@@ -16,6 +16,9 @@ use crate::small_host::Setup;
 /// The million seeds from this one on run this scenario.
 pub(crate) const FIRST_SEED: u64 = 1_000_000;
 
+pub(crate) const TORN_WRITES: &str = "last writes torn by a power cut";
+pub(crate) const DAMAGED_MAJORITY: &str = "a majority starts damaged";
+
 type Episode = fn(&mut Scenario) -> Result<(), String>;
 
 /// Each run has the first episode, and one of the others.
@@ -25,10 +28,19 @@ const EPISODES: [(&str, Episode); 5] = [
         "files of a running majority damaged",
         Scenario::damage_running_replicas,
     ),
-    ("last writes torn by a power cut", Scenario::tear_last_writes),
-    ("a majority starts damaged", Scenario::start_a_damaged_majority),
+    (TORN_WRITES, Scenario::tear_last_writes),
+    (DAMAGED_MAJORITY, Scenario::start_a_damaged_majority),
     ("a disk reverted to an older copy", Scenario::revert_a_disk),
 ];
+
+fn other_episode(seed: u64) -> (&'static str, Episode) {
+    EPISODES[1 + seed as usize % 4]
+}
+
+/// The seeds whose other episode has this name.
+pub(crate) fn seeds_with(name: &str) -> impl Iterator<Item = u64> {
+    (FIRST_SEED..).filter(move |seed| other_episode(*seed).0 == name)
+}
 
 struct Scenario {
     cluster: Cluster,
@@ -48,7 +60,7 @@ pub(crate) fn run(seed: u64) -> Report {
         cluster: Cluster::new(seed, setup, &oracle),
         rng: StdRng::seed_from_u64(seed),
     };
-    let mut episodes = [EPISODES[0], EPISODES[1 + seed as usize % 4]];
+    let mut episodes = [EPISODES[0], other_episode(seed)];
     episodes.shuffle(&mut scenario.rng);
     let mut stats = Stats::default();
     let result = scenario.cluster.reach_full_strength().and_then(|()| {

@@ -12,7 +12,7 @@ use quorate_types::sabotage::{BUG_ENV, Bug, IS_BUILT_IN};
 use super::{SEED_VAR, damage, in_parallel, partial, run_in_child};
 
 /// A bug counts as missed after this many seeds.
-const SEEDS_MAX: u64 = 40;
+const SEEDS_MAX: usize = 40;
 const MESSAGE_CHARS_MAX: usize = 120;
 /// The target of the log lines in which a replica says why it takes no part in the cluster.
 pub(crate) const COPY_GATE_LOG: &str = "quorate_replica::replica::bootstrap::copy_gate";
@@ -122,6 +122,16 @@ pub(crate) fn run() -> bool {
     false
 }
 
+/// The seeds whose faults can reach the bug.
+fn seeds_for(bug: Bug) -> Box<dyn Iterator<Item = u64>> {
+    match bug {
+        Bug::RepairWithoutMajority => Box::new(damage::seeds_with(damage::DAMAGED_MAJORITY)),
+        Bug::TornWriteDroppedEarly => Box::new(damage::seeds_with(damage::TORN_WRITES)),
+        Bug::DegradedLeaderStays => Box::new(partial::FIRST_SEED + 1..),
+        _ => Box::new(1..),
+    }
+}
+
 fn look_for(bug: Bug) -> Search {
     let began = Instant::now();
     let mut found = Search {
@@ -130,14 +140,9 @@ fn look_for(bug: Bug) -> Search {
         took: Duration::ZERO,
         message: None,
     };
-    let base = match bug {
-        Bug::RepairWithoutMajority | Bug::TornWriteDroppedEarly => damage::FIRST_SEED,
-        Bug::DegradedLeaderStays => partial::FIRST_SEED,
-        _ => 0,
-    };
-    while found.message.is_none() && found.seeds < SEEDS_MAX {
+    for seed in seeds_for(bug).take(SEEDS_MAX) {
         found.seeds += 1;
-        let run = run_in_child(base + found.seeds, Some(bug));
+        let run = run_in_child(seed, Some(bug));
         if run.status.success() {
             continue;
         }
@@ -146,14 +151,10 @@ fn look_for(bug: Bug) -> Search {
         let lines = trace.split_inclusive('\n');
         message.extend(lines.filter(|line| line.contains(COPY_GATE_LOG)));
         if symptoms(bug).iter().any(|symptom| message.contains(symptom)) {
-            found.message = Some(first_symptom(&message, symptoms(bug)))
-        } else {
-            eprintln!(
-                "{}: seed {} found something else: {message}",
-                bug.name(),
-                base + found.seeds
-            )
+            found.message = Some(first_symptom(&message, symptoms(bug)));
+            break;
         }
+        eprintln!("{}: seed {seed} found something else: {message}", bug.name());
     }
     found.took = began.elapsed();
     eprintln!("{}: {} seeds, {:?}", bug.name(), found.seeds, found.message);
