@@ -103,8 +103,10 @@ async fn a_replica_that_freezes_while_all_are_slow_is_left() {
     failed_writes(&clients, 20 * SECOND).await;
 
     let frozen = freeze_replica_in_use(&network, short_of_cpu(cost)).await;
-    failed_writes(&clients[..1], 9 * SECOND).await;
+    let switches = network.metric("switches").await;
+    // All clients keep writing. Without their load no replica is slow, and the proxy ends its backoff.
+    failed_writes(&clients, 9 * SECOND).await;
     assert_ne!(network.metric("replica").await, frozen);
-    failed_writes(&clients, 10 * SECOND).await;
-    assert_eq!(failed_writes(&clients, 10 * SECOND).await, 0);
+    assert_eq!(failed_writes(&clients, 20 * SECOND).await, 0);
+    assert_eq!(network.metric("switches").await, switches + 1);
 }
