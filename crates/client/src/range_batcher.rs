@@ -10,6 +10,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use crate::core::Core;
@@ -60,10 +61,11 @@ impl RangeBatcher {
         let closed_error = || Error::closed(Outcome::NotExecuted);
         let (reply, taken) = oneshot::channel();
         let taken = async {
-            self.0
-                .send(RangeRequest { count, reply })
-                .await
-                .map_err(|_| closed_error())?;
+            if self.0.send(RangeRequest { count, reply }).await.is_err() {
+                // A closed queue fails without yielding, so a loop that retries would block its thread.
+                yield_now().await;
+                return Err(closed_error());
+            }
             taken.await.map_err(|_| closed_error())?
         };
         let first = match timeout_at(Instant::now() + handle.call_timeout(), taken).await {

@@ -1,7 +1,11 @@
-//! Waits for a condition in a test, by polling it.
+//! Waits for a condition in a test, by polling it, and finds calls that fail without waiting.
+
+mod retry_loop;
 
 use std::thread;
 use std::time::{Duration, Instant};
+
+pub use retry_loop::RetryLoops;
 
 /// What a condition returns: a `bool`, or an `Option` with a value for the caller.
 pub trait Outcome {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_host::entropy;
 use quorate_types::NodeId;
 use tokio::sync::watch;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use crate::topology::{Leader, Route, Topology, TopologyView};
@@ -93,11 +94,16 @@ impl Router {
 
     /// Waits for the replica to try next. Returns `None` if the client was closed.
     pub(crate) async fn next_route(&mut self) -> Option<Route> {
-        match self.target {
+        let route = match self.target {
             Target::Leader => self.next_leader().await,
             Target::Any => self.next_of_any().await,
             Target::Node(node) => self.next_of_node(node).await,
+        };
+        if route.is_none() {
+            // A loop that retries the failed call would otherwise block its thread, and could not be aborted.
+            yield_now().await;
         }
+        route
     }
 
     /// Records a failed attempt, so that the next one does not go to `route` at once.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_client::{Error, OnCompaction, Outcome, SessionState, v1};
+use quorate_client::{Error, OnCompaction, Outcome, SessionState, Worker, v1};
+use quorate_wait::RetryLoops;
 use tokio::time::{Instant, sleep};
 
 use crate::assertions::assert_unavailable;
@@ -108,4 +109,46 @@ async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     let sent = writes.send(alloc_ids(1)).await;
     assert!(matches!(sent, Err(Error::Unavailable { .. })));
     assert!(no_connections(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_that_retries_a_call_of_a_closed_client_lets_other_tasks_run() {
+    let cluster = Cluster::of_three().await;
+    // Only the first has registered for request ids.
+    let (used, unused) = (cluster.client(), cluster.client());
+    used.ids().allocate(1).await.expect("allocated");
+    for client in [used, unused] {
+        let (writes, catalog, pool) = (client.writes(), client.catalog(), client.pool("jobs"));
+        let session = || client.session(v1::Worker::default(), Duration::from_secs(3));
+        let watch = || client.watch(v1::WatchRequest::default(), OnCompaction::End);
+        let worker = || Worker::pool(&client, "jobs", "a").start(async |_| Ok(()));
+        let campaign = || client.roles().campaign("role", "a");
+        client.clone().close().await;
+
+        let mut loops = RetryLoops::default();
+        loops.run("ready", async || client.ready().await).await;
+        loops.run("a read", async || client.pools().await).await;
+        loops.run("a write", async || pool.delete("a").await).await;
+        loops.run("ids", async || client.ids().take(1).await).await;
+        loops
+            .run("timestamps", async || client.timestamps().one().await)
+            .await;
+        loops
+            .run("writes", async || writes.send(alloc_ids(1)).await)
+            .await;
+        loops
+            .run("catalog", async || catalog.reached(u64::MAX).await)
+            .await;
+        loops.run("routes", async || pool.routes().await).await;
+        loops
+            .run("backup", async || client.snapshots().save().await)
+            .await;
+        loops.run("session", async || session().open().await).await;
+        loops
+            .run("watch", async || watch().next().await.transpose())
+            .await;
+        loops.run("worker", async || worker().await).await;
+        loops.run("campaign", async || campaign().start().await).await;
+        loops.assert_all_yield();
+    }
 }
