@@ -3,6 +3,7 @@
 //! Two replicas can hold guards at once, because a paused process does not notice that it was replaced. Raft
 //! rejects the writes of the older one, and its token lets other systems do the same.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -23,6 +24,7 @@ use crate::store::error::StoreError;
 use crate::store::handle::{KeyStore, TIMEOUT};
 use crate::store::pipeline::Pipeline;
 use crate::store::txn::{Txn, revision_of};
+use crate::yielding::yield_before_error;
 
 const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -115,11 +117,14 @@ impl LeaderGuard {
     /// store's revision. After a success or a conflict, it waits until the views are current.
     #[doc(hidden)]
     pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
-        let frees_space = !txn.has_put();
-        if !frees_space {
-            self.store().check_quota(&txn)?;
-        }
-        uninterrupted(Box::pin(self.commit(txn, frees_space))).await
+        let commit = pin!(async {
+            let frees_space = !txn.has_put();
+            if !frees_space {
+                self.store().check_quota(&txn)?;
+            }
+            uninterrupted(Box::pin(self.commit(txn, frees_space))).await
+        });
+        yield_before_error(commit).await
     }
 
     pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
@@ -254,11 +259,8 @@ impl LeaderGuard {
     /// began. Waits at most `timeout`. After an error, the task should return. It is started again if
     /// this replica still leads.
     pub async fn confirm(&self, timeout: Duration) -> Result<(), NotLeading> {
-        let confirmed = self
-            .store()
-            .replica
-            .confirm_leadership(Instant::now() + timeout)
-            .await;
+        let confirming = pin!(self.store().replica.confirm_leadership(Instant::now() + timeout));
+        let confirmed = yield_before_error(confirming).await;
         self.was_unconfirmed.store(confirmed.is_err(), Ordering::Relaxed);
         match confirmed {
             Ok(term) if term == self.term => Ok(()),

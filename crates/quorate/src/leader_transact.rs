@@ -14,6 +14,7 @@ use crate::queue::methods::Method;
 use crate::store::error::StoreError;
 use crate::store::handle::TIMEOUT;
 use crate::store::transaction::Transaction;
+use crate::yielding::yield_before_error;
 
 /// After these, a closure runs while no other write of this replica is in flight, so that none can starve it.
 const OVERLAPPING_RUNS_MAX: u32 = 2;
@@ -80,7 +81,7 @@ impl LeaderGuard {
             has_succeeded
         };
         note(Fact::Writes);
-        self.run_until_confirmed(&mut run, &method, call).await?;
+        yield_before_error(self.run_until_confirmed(&mut run, &method, call)).await?;
         note(Fact::Deleted(deleted as u64));
         last.expect("the closure has run")
             .unwrap_or_else(|panic| resume_unwind(panic))

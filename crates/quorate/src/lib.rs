@@ -164,6 +164,7 @@ mod supervision;
 mod testing;
 mod threads;
 mod tls;
+mod yielding;
 
 #[doc(hidden)]
 pub use allocator::Allocator;

@@ -24,6 +24,7 @@ use super::results::SWEEP_INTERVAL;
 use super::wire::{self, Failure, Invocation, Reply, SERVICE};
 use crate::store::handle::{KeyStore, TIMEOUT};
 use crate::store::json;
+use crate::yielding::yield_before_error;
 
 /// As for a gRPC service.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -157,8 +158,7 @@ impl Handle {
         E: DeserializeOwned,
     {
         let json = json::encode(request).map_err(|why| self.to_error(invalid(&why)))?;
-        let reply = self
-            .call_encoded(command.name, key, json)
+        let reply = yield_before_error(self.call_encoded(command.name, key, json))
             .await
             .map_err(|failure| self.to_error(failure))?;
         let decoded = match reply.is_rejection {

@@ -1,6 +1,7 @@
 //! [`Call`], through which the handler of a leader service writes.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::leader_transact::CallOptions;
 use crate::store::error::StoreError;
 use crate::store::transaction::Transaction;
 use crate::store::txn::Txn;
+use crate::yielding::yield_before_error;
 
 /// For a caller without a deadline. No caller gets more, so this bounds the queue of transactions.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -85,7 +87,7 @@ impl Call {
     /// [`StoreError::Conflict`] it may try again.
     #[doc(hidden)]
     pub async fn commit<M: Message>(&self, txn: Txn, response: M) -> Result<Response<M>, StoreError> {
-        self.commit_encoded(txn, response.encode_to_vec()).await?;
+        yield_before_error(pin!(self.commit_encoded(txn, response.encode_to_vec()))).await?;
         Ok(Response::new(response))
     }
 

@@ -1,6 +1,7 @@
 //! [`KeyStore`], the program's handle to its tables.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use super::table::{Row, Table};
 use super::txn::{Txn, revision_of};
 use crate::cancellation::uninterrupted;
 use crate::health::state::Health;
+use crate::yielding::yield_before_error;
 
 /// How long a read or a write waits for a leader and for its result.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +41,8 @@ pub struct KeyStore {
 impl KeyStore {
     /// Returns all tables, with every write that any replica acknowledged before this call.
     pub async fn read(&self) -> Result<Snapshot, StoreError> {
-        let image = Box::pin(self.replica.read_anywhere(Instant::now() + TIMEOUT)).await;
+        let read = Box::pin(self.replica.read_anywhere(Instant::now() + TIMEOUT));
+        let image = yield_before_error(read).await;
         image.map(Snapshot).map_err(StoreError::unavailable)
     }
 
@@ -62,6 +65,10 @@ impl KeyStore {
     /// For a decision that only the leader may make, use [`LeaderGuard::transact`](crate::LeaderGuard::transact).
     #[doc(hidden)]
     pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
+        yield_before_error(pin!(self.commit_anywhere(txn))).await
+    }
+
+    async fn commit_anywhere(&self, txn: Txn) -> Result<u64, StoreError> {
         if txn.has_put() {
             self.check_quota(&txn)?;
         }

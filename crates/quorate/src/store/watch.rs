@@ -1,5 +1,6 @@
 //! Follows the changes of a table. A watch reads the store's history, so a slow one delays nothing.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use super::quiet_tables::{QuietSpan, QuietTable};
 use super::snapshot::Snapshot;
 use super::table::{Row, Table};
 use crate::health::problem::{Kind, Problem};
+use crate::yielding::yield_before_error;
 
 const PAGE_REVISIONS: usize = 256;
 /// A watch may wait for a revision this far in the future. A later one is from before a restore.
@@ -100,6 +102,10 @@ impl<T> TableWatch<T> {
 
     /// Waits for the changes of one or more whole transactions. Cancel-safe.
     pub async fn next(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
+        yield_before_error(pin!(self.next_unless_cut_off())).await
+    }
+
+    async fn next_unless_cut_off(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
         let (mut contact, requires_leader) = (self.store.replica.contact(), self.requires_leader);
         let draining = self.store.draining.clone();
         tokio::select! {

@@ -22,6 +22,7 @@ mod pool_items;
 mod program;
 mod read_tables;
 mod restore;
+mod retry_loops;
 mod services;
 mod table_sizes;
 mod tables;
