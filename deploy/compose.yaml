@@ -1,7 +1,7 @@
 # Three replicas on one machine, each in its container: to try things out. They share a disk and a power supply, so this
 # is no way to keep data safe.
 #
-#   docker build -f deploy/Dockerfile -t quorate:0.9.0 .
+#   docker build -f deploy/Dockerfile -t quorate:0.10.0 .
 #   docker compose -f deploy/compose.yaml up -d
 #   curl -s 127.0.0.1:9091/readyz          (b at 9092, c at 9093; / is the console)
 #   docker compose -f deploy/compose.yaml kill --signal KILL a
@@ -11,7 +11,7 @@
 name: quorate
 
 x-replica: &replica
-  image: ${QUORATE_IMAGE:-quorate:0.9.0}
+  image: ${QUORATE_IMAGE:-quorate:0.10.0}
   # At every end, a fault's included; not after `stop`.
   restart: unless-stopped
   # Longer than the longest orderly stop; a stop takes well under a second when nothing hangs.
