@@ -76,6 +76,7 @@ REJECTED = {
     "extraVolumes[0].name=data": "is taken",
     "extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a": "not in extraVolumes",
     "extraVolumes[0].name=a,extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/var/lib/quorate/data/": "would hide",
+    "stopDelaySeconds=null": "stopDelaySeconds",
     "stopDelaySeconds=-1": "stopDelaySeconds",
     "stopDelaySeconds=15s": "stopDelaySeconds",
     "storage.size=20": "size",
@@ -99,7 +100,7 @@ REJECTED = {
     "restore.id=a,recover.id=b": "only one",
 }
 
-# What `kubectl apply` cannot change in an installation of 0.1.0.
+# What `kubectl apply` cannot change in an existing installation.
 LABELS = {"app.kubernetes.io/name": "quorate"}
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "20Gi"}}}
 IMMUTABLE = {
@@ -167,7 +168,7 @@ def rebuild_key() -> Iterator[str]:
     """A key that changed with the chart would repeat a restore whose values were left set."""
     for flag in ("--set", "--set-string", "--set-json"):
         values = [f"{flag}=restore.id=20261226", "--set=restore.file=x,backup.enabled=true"]
-        key = stateful_set(render(values))["template"]["metadata"]["annotations"]["quorate/rebuild"]
+        key = stateful_set(render(values))["template"]["metadata"]["annotations"]["quorate/rebuild-name"].partition(".")[0]
         if key != "restore-1c6788664392":
             yield f"the key of a restore has changed to {key}, with {flag}"
 
@@ -210,15 +211,13 @@ def leader_priorities() -> Iterator[str]:
 
 
 def stop_delay() -> Iterator[str]:
-    """`null` unsets the value, as an upgrade with --reuse-values does."""
-    default = yaml.safe_load((CHART / "values.yaml").read_text())["stopDelaySeconds"]
-    for value, delay in {"null": default, "0": 0, "100": 100}.items():
-        spec = stateful_set(render([f"--set=stopDelaySeconds={value},terminationGracePeriodSeconds=40"]))
+    for delay in (0, 100):
+        spec = stateful_set(render([f"--set=stopDelaySeconds={delay},terminationGracePeriodSeconds=40"]))
         pod = spec["template"]["spec"]
         hook = {"preStop": {"exec": {"command": ["sleep", str(delay)]}}} if delay else None
         found = (pod["containers"][0].get("lifecycle"), pod["terminationGracePeriodSeconds"])
         if found != (hook, delay + 40):
-            yield f"stopDelaySeconds={value} gives {found}"
+            yield f"stopDelaySeconds={delay} gives {found}"
 
 
 def assigned_user() -> Iterator[str]:
@@ -258,9 +257,8 @@ def own_variables_and_files() -> Iterator[str]:
 
 
 def own_arguments() -> Iterator[str]:
-    """`null` unsets the value, as an upgrade with --reuse-values does."""
     tls = ["--tls-cert=/etc/quorate/tls/tls.crt", "--tls-key=/etc/quorate/tls/tls.key"]
-    for value, arguments in {"null": ["serve"], "[]": [], '["--listen=:80"]': ["--listen=:80"]}.items():
+    for value, arguments in {"[]": [], '["--listen=:80"]': ["--listen=:80"]}.items():
         for values, appended in (([], []), (FEATURES["restore, TLS and auth"], tls)):
             expected = render(values)
             stateful_set(expected)["template"]["spec"]["containers"][0]["args"] = arguments + appended
@@ -355,7 +353,7 @@ CHECKS = {
 
 
 def overlay(name: str, objects: list[Object]) -> Iterator[str]:
-    """Compares a rendered kustomize directory with the chart, and the base with release 0.1.0."""
+    """Compares a rendered kustomize directory with the chart, and the base with what cannot change."""
     spec = stateful_set(objects)
     if name == "base":
         yield from (f"base: {field} is immutable" for field, value in IMMUTABLE.items() if spec[field] != value)

@@ -15,15 +15,13 @@ from cluster import (
     quorate,
     voters,
 )
-from release import BACKUPS, CHART, Release
+from release import BACKUPS, CHART, PREVIOUS_COMMIT, Release
 from workload import MARKER, Workload
 
 from clients import Access, CallFailed
 
 # How long the reconciler gets to evict a pod that it must not evict.
 WATCH_S = 15
-COMMIT_OF_0_2_0 = "2cf1745"
-NEW_IMAGE = ("image.repository=quorate", "image.tag=")
 
 
 def install(namespace):
@@ -172,43 +170,25 @@ def rollbacks(namespace):
     release.back_up("again")
 
 
-def chart_0_2_0(namespace):
-    """An installation of 0.2.0 that has been restored takes the new chart, and then the new image."""
-    release = install_0_2_0(namespace)
-    release.upgrade("restore.id=a", f"restore.file={release.back_up('first')}")
-    release.upgrade("restore.id=", f"minReadySeconds={MIN_READY_S}")
-    release.chart = CHART
-    with Workload(namespace) as load, load.no_failed_call():
-        old = namespace.pods
-        # Only a new pod can get the stop delay. Nothing else in the chart may restart one.
-        release.upgrade("stopDelaySeconds=0")
-        assert namespace.pods == old, "the new chart alone restarted a pod"
-        release.upgrade(*NEW_IMAGE, "stopDelaySeconds=15")
-        namespace.wait_ready(3, replaced=old.values())
-        release.test()
-        release.back_up("second")
-    for claim in namespace.get("pvc")["items"]:
-        assert claim["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
-
-
-def chart_0_2_0_restored(namespace):
-    """The new chart does not repeat a restore of 0.2.0 whose values are still set."""
-    release = install_0_2_0(namespace)
+def previous_release(namespace):
+    """The previous release takes the new chart and image, which do not repeat a restore whose values are still set."""
+    archive = namespace.run("git", "archive", PREVIOUS_COMMIT, CHART)
+    namespace.run("tar", "-x", "-C", namespace.directory, stdin=archive)
+    release = Release(namespace, namespace.directory / CHART)
+    release.install(*BACKUPS)
     release.upgrade("restore.id=a", f"restore.file={release.back_up('first')}", f"minReadySeconds={MIN_READY_S}")
     release.chart = CHART
     with Workload(namespace) as load:
         with load.no_failed_call():
-            release.upgrade(*NEW_IMAGE)
+            old = namespace.pods
+            release.upgrade()
+            namespace.wait_ready(3, replaced=old.values())
+            release.test()
+            release.back_up("second")
+        for claim in namespace.get("pvc")["items"]:
+            assert claim["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
         namespace.lose_volumes("quorate-0")
         namespace.wait_ready(3)
-
-
-def install_0_2_0(namespace):
-    archive = namespace.run("git", "archive", COMMIT_OF_0_2_0, CHART)
-    namespace.run("tar", "-x", "-C", namespace.directory, stdin=archive)
-    release = Release(namespace, namespace.directory / CHART)
-    release.install("image.repository=quorate-released", "image.tag=0.2.0", *BACKUPS)
-    return release
 
 
 def tls_auth(namespace):
@@ -260,8 +240,7 @@ def create_tls_secret(namespace, name, *extensions):
 # The longest come first, so that parallel runs end together.
 SCENARIOS = [
     tls_auth,
-    chart_0_2_0,
-    chart_0_2_0_restored,
+    previous_release,
     rollbacks,
     update,
     lost_quorum,

@@ -12,9 +12,8 @@ from cluster import (
     voters,
 )
 from namespace import ROOT
+from release import PREVIOUS_COMMIT, PREVIOUS_VERSION
 from workload import Workload
-
-COMMIT_OF_0_1_0 = "859a1b4"
 
 
 def apply(namespace, root=ROOT, replicas=3, **variables):
@@ -30,40 +29,37 @@ def apply(namespace, root=ROOT, replicas=3, **variables):
     namespace.kubectl("apply", "-k", namespace.directory)
 
 
-def install_0_1_0(namespace):
-    archive = namespace.run("git", "archive", COMMIT_OF_0_1_0, "deploy/kubernetes")
+def install_previous(namespace):
+    archive = namespace.run("git", "archive", PREVIOUS_COMMIT, "deploy/kubernetes")
     namespace.run("tar", "-x", "-C", namespace.directory, stdin=archive)
     apply(namespace, root=namespace.directory)
     namespace.wait_ready(3)
 
 
-def update_from_0_1_0(namespace):
+def update_from_previous(namespace):
     old = namespace.pods
     apply(namespace)
     namespace.wait_ready(3, replaced=old.values())
     assert members(namespace) == voters(3)
     versions = {replica["status"]["version"] for replica in quorate(namespace, "status")["replicas"]}
-    assert len(versions) == 1 and not versions.pop().startswith("0.1.0"), "a replica still runs 0.1.0"
+    assert len(versions) == 1 and not versions.pop().startswith(PREVIOUS_VERSION), "a replica was not updated"
 
 
 def kustomize_update(namespace):
-    """The kustomize files are applied over an installation of 0.1.0."""
-    install_0_1_0(namespace)
+    """The kustomize files are applied over an installation of the previous release."""
+    install_previous(namespace)
     with Workload(namespace) as load, load.no_failed_call():
-        update_from_0_1_0(namespace)
+        update_from_previous(namespace)
 
 
 def kustomize_update_scaled(namespace):
     """The same after `kubectl scale`, so that the apply also takes two of five voters away."""
-    install_0_1_0(namespace)
+    install_previous(namespace)
     with Workload(namespace) as load:
         namespace.kubectl("scale", "statefulset", "quorate", "--replicas=5")
-        namespace.wait_running(5)
-        promote = ["quorate", "member", "promote", "quorate-3", "quorate-4", "--deadline-ms=120000"]
-        namespace.kubectl("exec", "quorate-0", "--", *promote)
         namespace.wait_ready(5)
         with load.no_failed_call():
-            update_from_0_1_0(namespace)
+            update_from_previous(namespace)
 
 
 def kustomize_three_of_five_lost(namespace):

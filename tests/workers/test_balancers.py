@@ -190,7 +190,7 @@ def test_a_forwarded_call_has_the_rights_of_its_clients_certificate(built, tmp_p
             clients.check_workers()
 
 
-def test_clients_and_replicas_of_0_6_0_work_beside_new_ones(built, tmp_path):
+def test_clients_and_replicas_of_the_previous_release_work_beside_new_ones(built, tmp_path):
     with (
         Cluster(built("released"), tmp_path, advertised="localhost") as cluster,
         Balancer(cluster, "haproxy-tcp.cfg") as balancer,

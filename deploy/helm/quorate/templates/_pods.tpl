@@ -4,8 +4,7 @@
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
-  {{- /* `helm upgrade --reuse-values` from 0.2.0 leaves the value unset. */}}
-  {{- if ne (toString .Values.fixedUser) "false" }}
+  {{- if .Values.fixedUser }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
@@ -69,7 +68,7 @@ securityContext:
 {{/*
 The spec of a pod that runs one command against the cluster. Takes `root` (the context), `args`, `resources`, and:
   kubernetes       it calls the Kubernetes API
-  env              more variables. Unlike flags, they do not stop the image of an earlier release
+  env              more variables
   claim            a claim to mount at /backup
   readOnly         it only reads that claim
   optionalSecrets  it starts although a Secret does not exist yet

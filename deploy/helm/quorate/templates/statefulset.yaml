@@ -1,14 +1,11 @@
 {{- $name := include "quorate.name" . }}
 {{- $tls := include "quorate.tlsSecret" . }}
 {{- $rebuild := include "quorate.rebuildKey" . }}
-{{- /* `helm upgrade --reuse-values` from 0.6.0 leaves the value unset. */}}
-{{- $stopDelay := hasKey .Values "stopDelaySeconds" | ternary .Values.stopDelaySeconds 15 | int }}
-{{- /* `helm upgrade --reuse-values` from 0.7.0 leaves the value unset. */}}
-{{- $args := hasKey .Values "args" | ternary .Values.args (list "serve") }}
+{{- $stopDelay := int .Values.stopDelaySeconds }}
+{{- $args := .Values.args }}
 {{- if $tls }}{{ $args = concat $args (list "--tls-cert=/etc/quorate/tls/tls.crt" "--tls-key=/etc/quorate/tls/tls.key") }}{{ end }}
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9091" "prometheus.io/path" "/metrics" }}
 {{- $annotations = mergeOverwrite $annotations .Values.podAnnotations }}
-{{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild" $rebuild }}{{ end }}
 {{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild-name" (include "quorate.rebuildName" .) }}{{ end }}
 {{- if .Values.recover.id }}{{ $_ := set $annotations "quorate/survivor" .Values.recover.from }}{{ end -}}
 apiVersion: apps/v1

@@ -93,3 +93,6 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- if and .Values.operatorPort (not .Values.networkPolicy.enabled) }}
 {{- fail "operatorPort needs networkPolicy.enabled, or every pod could reach that port" }}
 {{- end }}
+{{- range list "args" "fixedUser" "stopDelaySeconds" }}
+{{- if not (hasKey $.Values .) }}{{ fail (printf "%s has no value; upgrade with --reset-then-reuse-values" .) }}{{ end }}
+{{- end }}
