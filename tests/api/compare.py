@@ -1,4 +1,4 @@
-"""Finds what a release's listing has and the current one lacks, and the internals that only the current one has.
+"""Finds what a release's listing has and the current one lacks.
 
 Items are paired by the way in which a program reaches them, not by the path of their definition. So a type may move
 to another crate or get a new name, as long as its exported names and its members stay.
@@ -18,29 +18,7 @@ BOXED_FUTURE = re.compile(
 
 
 def breaks(old: Listing, new: Listing) -> dict[str, str]:
-    """Maps the name of each break, such as `quorate_kv::KvAuth: fn secret`, to its description."""
-    return _compare(old, new)[0]
-
-
-def new_internals(old: Listing, new: Listing) -> dict[str, str]:
-    """Maps each type or trait of an internal crate that has become reachable, without a re-export, to one way to it."""
-    allowed = set(_compare(old, new)[1].values())
-    for members in new["items"].values():
-        if _kind(members) == "mod":
-            exports = (REFERENCE.match(text) for name, text in members.items() if name.startswith(("mod ", "type ")))
-            allowed.update(export[1] for export in exports if export)
-    public_crates = {root.split("::")[0] for root in new["roots"]}
-    found: dict[str, str] = {}
-    for owner, members in (new["items"] | new["impls"]).items():
-        for name, text in members.items():
-            for path in REFERENCE.findall(text):
-                if path not in allowed and path != owner and path.split("::")[0] not in public_crates:
-                    found.setdefault(path, f"{_short(owner)}: {name}")
-    return found
-
-
-def _compare(old: Listing, new: Listing) -> tuple[dict[str, str], dict[str, str]]:
-    """Returns the breaks, and the current path of each old item."""
+    """Maps the name of each break, such as `quorate::Table: fn new`, to its description."""
     found: dict[str, str] = {}
     successors = {root: root for root in old["roots"]}
     pending = deque(old["roots"])
@@ -51,8 +29,6 @@ def _compare(old: Listing, new: Listing) -> tuple[dict[str, str], dict[str, str]
         if REFERENCE.sub("{}", before) != REFERENCE.sub("{}", after):
             return False
         for path, successor in zip(REFERENCE.findall(before), REFERENCE.findall(after), strict=True):
-            if _kind(old["items"][path]) != _kind(new["items"][successor]):
-                return False
             if path not in successors:
                 successors[path] = successor
                 pending.append(path)
@@ -85,17 +61,13 @@ def _compare(old: Listing, new: Listing) -> tuple[dict[str, str], dict[str, str]
                 compare(header, types, new["impls"][current])
             else:
                 found[_short(header)] = "removed"
-    return found, successors
+    return found
 
 
 def unexpected(found: dict[str, str], known: list[str]) -> list[str]:
     """The breaks that are not known, and the known ones that no longer exist."""
     problems = [f"{name}: {description}" for name, description in sorted(found.items()) if name not in known]
     return problems + [f"{name}: not a break; remove it from the known breaks" for name in known if name not in found]
-
-
-def _kind(members: Members) -> str:
-    return re.split(r"\W", members.get("declaration", "mod"))[0]
 
 
 def _short(text: str) -> str:

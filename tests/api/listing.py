@@ -1,6 +1,7 @@
-"""Lists everything that a program can reach from some crates, through re-exports and signatures."""
+"""Lists the items that the documentation of some crates shows, including what they re-export."""
 
 from collections.abc import Iterator
+from itertools import filterfalse
 from typing import TypedDict
 
 from rustdoc import Json
@@ -22,25 +23,12 @@ class Listing(TypedDict):
     impls: dict[str, Members]
 
 
-def reachable(crates: Crates, roots: list[str]) -> Listing:
-    items: dict[str, Members] = {}
-    impls: dict[str, Members] = {}
+def documented(crates: Crates, roots: list[str]) -> Listing:
     exported = _exported(crates, roots)
-    pending = set(roots)
-    while pending:
-        for path in pending:
-            items[path] = _members(*crates.find_reference(path), exported)
-        pending = _references(items) - items.keys()
-        if not pending:
-            impls = dict(_trait_impls(crates, set(items)))
-            pending = _references(impls) - items.keys()
-    # A program uses a type without a name only through `.`, which also finds the members of a `Deref` target.
-    for path in sorted(items.keys() - exported):
-        target = impls.get(f"{{{path}}}: impl core::ops::deref::Deref", {}).get("type Target", "")
-        if reference := REFERENCE.fullmatch(target):
-            for name, text in items[reference[1]].items():
-                if name.startswith("field ") or f"self: &{target}" in text:
-                    items[path].setdefault(name, text.replace(f"self: &{target}", f"self: &{{{path}}}"))
+    items = {path: _members(*crates.find_reference(path), exported) for path in exported}
+    impls = dict(_trait_impls(crates, exported))
+    # A signature can name a type that has no page, and so promises no members.
+    items |= {path: {} for path in _references(items | impls) - exported}
     return {"roots": roots, "items": items, "impls": impls}
 
 
@@ -49,7 +37,7 @@ def _references(owners: dict[str, Members]) -> set[str]:
 
 
 def _exported(crates: Crates, roots: list[str]) -> set[str]:
-    """The items that have a name in a public module. A literal, a pattern or an `impl` needs such a name."""
+    """The items that have a name in a public module."""
     exported, modules = set(roots), list(roots)
     for module in modules:
         for name, text in _module(*crates.find(module, "module")).items():
@@ -65,21 +53,20 @@ def _members(scope: Scope, item: Json, exported: set[str]) -> Members:
     kind, content = tagged(item["inner"])
     if kind == "module":
         return _module(scope, item)
-    is_exported = scope.locate(item["id"])[0] in exported
     inner = scope.enter(content["generics"])
     lifetimes = sum("lifetime" in parameter["kind"] for parameter in content["generics"]["params"])
     members = {"declaration": kind + " '_" * lifetimes + inner.generics(content["generics"])}
     if kind == "trait":
-        return members | _trait(inner, content, is_exported, exported)
+        return members | _trait(inner, content, exported)
     if kind == "struct":
-        members |= _fields(inner, item, is_exported)
+        members |= _fields(inner, item)
     else:
-        members |= _variants(inner, item, is_exported)
+        members |= _variants(inner, item)
     for impl in (scope.item(impl_id)["inner"]["impl"] for impl_id in content["impls"]):
         if impl["trait"] is None:
             inner = _impl_scope(scope, impl)
             bounds = inner.generics(impl["generics"])
-            for member in filter(_is_public, map(scope.item, impl["items"])):
+            for member in filter(_is_shown, map(scope.item, impl["items"])):
                 for name, text in _value(inner, member, member["name"]).items():
                     text = f"impl{bounds} {text}" if bounds else text
                     # `impl A<u8>` and `impl A<u16>` can have methods of the same name.
@@ -89,7 +76,7 @@ def _members(scope: Scope, item: Json, exported: set[str]) -> Members:
 
 def _module(scope: Scope, module: Json) -> Members:
     members: Members = {}
-    for item in filter(_is_public, map(scope.item, module["inner"]["module"]["items"])):
+    for item in filter(_is_shown, map(scope.item, module["inner"]["module"]["items"])):
         kind, content = tagged(item["inner"])
         if kind != "use":
             members |= _export(scope, item, item["name"])
@@ -116,7 +103,7 @@ def _export(scope: Scope, item: Json, name: str) -> Members:
     parameters = f"<{', '.join(scope.parameters.values())}>" if scope.parameters else ""
     members = {f"type {name}": f"{{{scope.locate(item['id'])[0]}}}{parameters}"}
     # A type alias does not provide the constructor of a tuple or unit struct.
-    if kind == "struct" and tagged(content["kind"])[0] != "plain" and "all fields" in _fields(scope, item, True):
+    if kind == "struct" and tagged(content["kind"])[0] != "plain" and "all fields" in _fields(scope, item):
         members[f"constructor {name}"] = ""
     return members
 
@@ -138,32 +125,32 @@ def _value(scope: Scope, item: Json, name: str) -> Members:
     raise ValueError(f"unsupported item: {kind} {name}")
 
 
-def _fields(scope: Scope, item: Json, is_exported: bool) -> Members:
+def _fields(scope: Scope, item: Json) -> Members:
     """The fields of a struct or a variant."""
     kind, content = tagged(item["inner"])
     shape, layout = tagged(content["kind"])
     fields = [scope.item(field) for field in (layout["fields"] if isinstance(layout, dict) else layout or [])]
-    public = [field for field in fields if kind == "variant" or _is_public(field)]
+    public = [field for field in fields if kind == "variant" or _is_shown(field)]
     members = {f"field {field['name']}": scope.type(field["inner"]["struct_field"]) for field in public}
-    if is_exported and public == fields and "non_exhaustive" not in item["attrs"]:
+    if public == fields and "non_exhaustive" not in item["attrs"]:
         members["all fields"] = f"{shape}: {_names(fields)}"
     return members
 
 
-def _variants(scope: Scope, item: Json, is_exported: bool) -> Members:
+def _variants(scope: Scope, item: Json) -> Members:
     variants = [scope.item(variant) for variant in item["inner"]["enum"]["variants"]]
     members = {}
-    for variant in variants:
+    for variant in filterfalse(_is_hidden, variants):
         name = f"variant {variant['name']}"
         discriminant = variant["inner"]["variant"]["discriminant"]
         members[name] = discriminant["value"] if discriminant else ""
-        members |= {f"{name}, {key}": text for key, text in _fields(scope, variant, is_exported).items()}
-    if is_exported and "non_exhaustive" not in item["attrs"]:
+        members |= {f"{name}, {key}": text for key, text in _fields(scope, variant).items()}
+    if "non_exhaustive" not in item["attrs"]:
         members["all variants"] = _names(variants)
     return members
 
 
-def _trait(scope: Scope, trait: Json, is_exported: bool, exported: set[str]) -> Members:
+def _trait(scope: Scope, trait: Json, exported: set[str]) -> Members:
     members = {"supertraits": " + ".join(scope.bounds(trait["bounds"]))}
     if trait["is_dyn_compatible"]:
         members["dyn compatibility"] = ""
@@ -174,14 +161,14 @@ def _trait(scope: Scope, trait: Json, is_exported: bool, exported: set[str]) -> 
         if not content[{"function": "has_body", "assoc_const": "value", "assoc_type": "type"}[kind]]:
             required.append(item)
     is_sealed = not exported.issuperset(REFERENCE.findall(members["supertraits"]))
-    if is_exported and not is_sealed:
+    if not is_sealed:
         members["required items"] = _names(required) + ", unsafe" * trait["is_unsafe"]
     return members
 
 
-def _trait_impls(crates: Crates, reached: set[str]) -> Iterator[tuple[str, Members]]:
-    """The impls whose headers name only reached items. By the orphan rule, they are in those items' crates."""
-    for name in {path.split("::")[0] for path in reached}:
+def _trait_impls(crates: Crates, exported: set[str]) -> Iterator[tuple[str, Members]]:
+    """The impls whose headers name only exported items. By the orphan rule, they are in those items' crates."""
+    for name in {path.split("::")[0] for path in exported}:
         crate = crates.loaded[name]
         for item in crate["index"].values():
             impl = item["inner"].get("impl")
@@ -191,7 +178,7 @@ def _trait_impls(crates: Crates, reached: set[str]) -> Iterator[tuple[str, Membe
             trait = scope.path(impl["trait"])
             header = f"{scope.parameters['Self']}: impl{scope.generics(impl['generics'])} {trait}"
             references = set(REFERENCE.findall(header))
-            if references and references <= reached and trait.split("::")[-1] not in UNSTABLE_TRAITS:
+            if references and references <= exported and trait.split("::")[-1] not in UNSTABLE_TRAITS:
                 types = [member for member in map(scope.item, impl["items"]) if "assoc_type" in member["inner"]]
                 yield header, {f"type {t['name']}": scope.type(t["inner"]["assoc_type"]["type"]) for t in types}
 
@@ -202,8 +189,12 @@ def _impl_scope(scope: Scope, impl: Json) -> Scope:
     return scope
 
 
-def _is_public(item: Json) -> bool:
-    return bool(item["visibility"] == "public")
+def _is_shown(item: Json) -> bool:
+    return bool(item["visibility"] == "public") and not _is_hidden(item)
+
+
+def _is_hidden(item: Json) -> bool:
+    return {"other": "#[doc(hidden)]"} in item["attrs"] or item["deprecation"] is not None
 
 
 def _names(items: list[Json]) -> str:

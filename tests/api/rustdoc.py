@@ -13,7 +13,7 @@ from typing import Any
 Json = Any
 
 FORMAT_VERSION = 57
-# Without private items, rustdoc omits the methods of a type that is returned but not exported.
+# A visible signature can name a private or hidden item, such as a type alias.
 JSON_FLAGS = [
     "-Zunstable-options",
     "--output-format=json",
@@ -89,6 +89,8 @@ class Build:
         variables |= {
             "CARGO_MANIFEST_DIR": str(Path(artifact["manifest_path"]).parent),
             "CARGO_PKG_VERSION": self.versions[package],
+            "CARGO_PKG_VERSION_MAJOR": self.versions[package].split(".")[0],
+            "CARGO_PKG_VERSION_MINOR": self.versions[package].split(".")[1],
             "OUT_DIR": self.out_dirs.get(package, ""),
         }
         if subprocess.run(command, env=os.environ | variables, check=False).returncode != 0:

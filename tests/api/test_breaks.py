@@ -6,8 +6,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from compare import breaks, new_internals, unexpected
-from listing import reachable
+from compare import breaks, unexpected
+from listing import documented
 from rustdoc import JSON_FLAGS, Build, read_json
 from signatures import Crates
 
@@ -15,20 +15,13 @@ from signatures import Crates
 EXPORTED = "pub use here::*;"
 RETURNED = "pub fn get() -> Option<here::A> { None }"
 
-MOVED_TO_DEREF_TARGET = """pub struct A; pub struct B; impl «A¦B» { pub fn f(&self) {} }
-    «¦impl std::ops::Deref for A { type Target = B; fn deref(&self) -> &B { &B } }»"""
-
 # `«old¦new»` marks a change. The last column is the expected break, or None if the change is compatible.
 CASES = [
     (EXPORTED, "«pub¦» fn f() {}", "fn f"),
     (EXPORTED, "pub mod «a¦b» {}", "mod a"),
     (EXPORTED, "pub struct «A¦B» {}", "type A"),
-    (EXPORTED, "«#[doc(hidden)] pub fn f() {}¦»", "fn f"),
-    ("#[doc(hidden)] pub use here::*;", "«pub¦» fn f() {}", "fn f"),
-    ("#[doc(hidden)] pub use {here::A, here::f};", "pub struct A; pub fn f(«¦a: u8») {}", "fn f"),
-    ("#[doc(hidden)] pub use {here::A, here::f};", "pub enum A { X, «¦Y» } pub fn f() {}", "all variants"),
-    ("#[doc(hidden)] pub mod m { pub use super::here::A; }", "«#[derive(Clone)]¦» pub struct A;", "impl core::Clone"),
-    (EXPORTED, "pub struct A; impl A { #[doc(hidden)] pub fn f(&self, «¦a: u8») {} }", "fn f"),
+    (EXPORTED, "pub struct A; impl A { «¦#[doc(hidden)]» pub fn f(&self) {} }", "fn f"),
+    (EXPORTED, "mod m { pub struct A {} } «¦#[doc(hidden)]» pub use m::A;", "type A"),
     (EXPORTED, "pub const C: «u8¦u16» = 0;", "const C"),
     (EXPORTED, "pub fn f(«¦a: u8») {}", "fn f"),
     (EXPORTED, "pub fn f(a: &«¦mut» u8) {}", "fn f"),
@@ -56,46 +49,37 @@ CASES = [
     (EXPORTED, "pub trait A { «¦fn f<T>(&self) {}» }", "dyn compatibility"),
     (EXPORTED, "pub trait A {} «impl A for u8 {}¦»", "impl inner::A"),
     (EXPORTED, "pub «async fn f()¦fn f() -> std::pin::Pin<Box<dyn Future<Output = ()>>>» { todo!() }", "fn f"),
-    (EXPORTED, "pub «struct¦enum» A {}", "type A"),
-    (EXPORTED, MOVED_TO_DEREF_TARGET, "fn f"),
+    (EXPORTED, "pub «struct A(u8);¦enum A { X }»", "declaration"),
     ("pub type B = here::A;", "pub enum A { X, «¦Y» }", "all variants"),
-    (RETURNED, "pub struct A { pub «a¦b»: u8 }", "field a"),
-    (RETURNED, "pub struct A(«pub¦pub(crate)» u8);", "field 0"),
-    (RETURNED, "pub struct A(pub B); pub type B = «u8¦i8»;", "field 0"),
-    (RETURNED, "pub struct A(pub B, pub «B¦C»); pub struct B; pub struct C;", "field 1"),
-    (RETURNED, "pub enum A { X, «Y(u8)¦» }", "variant Y"),
-    (RETURNED, "pub enum A { X(«u8¦i8») }", "variant X, field 0"),
-    (RETURNED, "pub struct A; impl A { pub fn f(«self¦a: Self») {} }", "fn f"),
-    (RETURNED, "pub struct A(pub m::B); mod m { pub struct B; impl B { pub fn «f¦g»(&self) {} } }", "fn f"),
-    (RETURNED, "«#[derive(Clone)]¦» pub struct A;", "impl core::Clone"),
-    (RETURNED, "pub struct A(«u8¦std::sync::MutexGuard<'static, u8>»);", "impl core::Send"),
-    (
-        RETURNED,
-        """pub struct A; pub struct B(«pub¦» u8);
-        impl Iterator for A { type Item = B; fn next(&mut self) -> Option<B> { None } }""",
-        "field 0",
-    ),
+    (EXPORTED, "pub struct A { pub «a¦b»: u8, c: u8 }", "field a"),
+    (EXPORTED, "pub struct A(«pub¦pub(crate)» u8, u8);", "field 0"),
+    (EXPORTED, "pub struct A(pub B); type B = «u8¦i8»;", "field 0"),
+    (EXPORTED, "pub struct A(pub B, pub «B¦C»); pub struct B; pub struct C;", "field 1"),
+    (EXPORTED, "#[non_exhaustive] pub enum A { X, «Y(u8)¦» }", "variant Y"),
+    (EXPORTED, "pub enum A { X(«u8¦i8») }", "variant X, field 0"),
+    (EXPORTED, "pub struct A; impl A { pub fn f(«self¦a: Self») {} }", "fn f"),
+    (EXPORTED, "«#[derive(Clone)]¦» pub struct A;", "impl core::Clone"),
+    (EXPORTED, "pub struct A(«u8¦std::sync::MutexGuard<'static, u8>»);", "impl core::Send"),
+    (EXPORTED, "pub struct A; impl Iterator for A { type Item = «u8¦i8»; fn next(&mut self) -> Option<«u8¦i8»> { None } }", "impl core::Iterator: type Item"),
     (EXPORTED, "«¦pub fn f() {}»", None),
-    (EXPORTED, "pub struct A; impl A { «¦#[doc(hidden)]» pub fn f(&self) {} }", None),
-    (EXPORTED, "mod m { pub struct A; } «¦#[doc(hidden)]» pub use m::A;", None),
     (EXPORTED, "pub «¦const» fn f(«a¦b»: u8) {}", None),
     (EXPORTED, "pub fn f«<T: Send>(a: T)¦<U>(a: U) where U: Send» {}", None),
     (EXPORTED, "pub type R<T, E = u8> = Result<T, E>; pub fn f(a: «R<i8>¦Result<i8, u8>») {}", None),
-    (EXPORTED, "pub struct «A¦B»<T> { pub a: T } «¦#[deprecated] pub type A<T> = B<T>;»", None),
-    (EXPORTED, "«pub struct A;¦mod m { pub struct B; } #[doc(hidden)] pub use m::B as A;»", None),
+    (EXPORTED, "pub struct «A¦B»<T> { pub a: T } «¦pub type A<T> = B<T>;»", None),
+    (EXPORTED, "«pub struct A;¦mod m { pub struct B; } pub use m::B as A;»", None),
     (EXPORTED, "pub struct A { a: u8, «¦pub b: u8» }", None),
     (EXPORTED, "#[non_exhaustive] pub enum A { X, «¦Y» }", None),
     (EXPORTED, "pub trait A { fn f(&self) «;¦{} fn g(&self) {}» }", None),
     (EXPORTED, "mod m { pub trait Sealed {} } pub trait A: m::Sealed { «¦fn f(&self);» }", None),
-    (RETURNED, "pub struct A; impl A { pub fn f() -> «A¦Self» { A } «fn private() {}¦» }", None),
-    (RETURNED, "pub struct A(pub «B¦C»); #[derive(Clone)] pub struct «B¦C»;", None),
-    (RETURNED, "pub struct A; impl Drop for A { fn drop(&mut self) { «#[derive(Clone)] struct B;¦» } }", None),
+    (EXPORTED, "pub struct A; impl A { pub fn f() -> «A¦Self» { A } «fn private() {}¦» }", None),
+    (EXPORTED, "pub struct A(pub m::«B¦C»); mod m { pub struct «B¦C»; }", None),
+    (EXPORTED, "pub struct A; impl Drop for A { fn drop(&mut self) { «#[derive(Clone)] struct B;¦» } }", None),
     (EXPORTED, "pub fn f(a: &u8) -> impl Sized «+ use<'_>¦» {}", None),
     (EXPORTED, "pub «async fn f()¦fn f() -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>>» { todo!() }", None),
-    (RETURNED, MOVED_TO_DEREF_TARGET, None),
-    (RETURNED, "pub struct A; «pub struct Unreachable;¦»", None),
-    (RETURNED, "pub struct A { pub a: u8, «¦pub b: u8» }", None),
-    (RETURNED, "pub enum A { X, «¦Y» }", None),
+    (EXPORTED, "«#[doc(hidden)] pub fn f() {}¦»", None),
+    (EXPORTED, "«#[deprecated] pub fn f() {}¦»", None),
+    ("#[doc(hidden)] pub use here::*;", "«pub¦» fn f() {}", None),
+    (RETURNED, "pub struct A { pub «a¦b»: u8 }", None),
 ]
 
 
@@ -105,9 +89,9 @@ def version(source, side):
     return start + "".join(choices.split("¦")[side] + rest for choices, rest in parts)
 
 
-def listing(side, cases=CASES):
+def listing(side):
     sources = {"inner": "", "outer": ""}
-    for number, (outer, inner, _) in enumerate(cases):
+    for number, (outer, inner, _) in enumerate(CASES):
         sources["inner"] += f"pub mod case{number} {{ {version(inner, side)} }}\n"
         sources["outer"] += f"pub mod case{number} {{ use inner::case{number} as here; {outer} }}\n"
     with tempfile.TemporaryDirectory() as directory:
@@ -122,7 +106,7 @@ def listing(side, cases=CASES):
             return read_json(Path(directory, f"{crate}.json"))
 
         run("rustc", "inner", "--emit=metadata", "--cap-lints=allow")
-        return reachable(Crates(sources, load), ["outer"])
+        return documented(Crates(sources, load), ["outer"])
 
 
 class Breaks(unittest.TestCase):
@@ -133,19 +117,6 @@ class Breaks(unittest.TestCase):
             with self.subTest(source):
                 found = breaks(old | {"roots": [f"outer::case{number}"]}, new)
                 self.assertEqual([name.split(": ", 1)[1] for name in found], [expected] if expected else [])
-
-    def test_a_new_internal_type_must_be_hidden_or_exported(self):
-        new_method = "pub struct A; pub struct B; impl A { «¦pub fn f(&self) -> B { B }» }"
-        cases = [
-            (RETURNED, new_method, True),
-            (RETURNED, "pub struct A { «¦pub» b: Vec<B> } pub struct B;", True),
-            (RETURNED, "pub enum A { X, «¦Y(B)» } pub struct B;", True),
-            (EXPORTED, new_method, False),
-            (RETURNED, "pub struct A { «¦b: B» } pub struct B;", False),
-            (RETURNED, "pub struct A(pub «C¦B»); pub struct «C¦B»;", False),
-        ]
-        expected = [f"inner::case{number}::B" for number, (*_, is_rejected) in enumerate(cases) if is_rejected]
-        self.assertEqual(sorted(new_internals(listing(0, cases), listing(1, cases))), expected)
 
     def test_the_known_breaks_must_be_exact(self):
         self.assertEqual(unexpected({"A: fn f": "removed"}, ["A: fn f"]), [])

@@ -1,11 +1,10 @@
-"""Compares the interfaces other than the Rust API with each release's. See ../README.md."""
+"""Compares the interfaces other than the Rust API with the last release's. See ../README.md."""
 
 import argparse
 import lzma
 import subprocess
 import sys
 import tempfile
-import tomllib
 from pathlib import Path
 
 import chart_values
@@ -15,7 +14,7 @@ import protos
 import python_client
 
 ROOT = Path(__file__).resolve().parents[3]
-RELEASES = Path(__file__).with_name("releases")
+BASELINE = Path(__file__).with_name("baseline.tar.xz")
 # The path that defines each interface, and the function that compares two versions of that path.
 INTERFACES = {
     "proto": protos.breaks,
@@ -27,29 +26,23 @@ INTERFACES = {
 
 
 def record(commit: str) -> None:
-    manifest = tomllib.loads(subprocess.check_output(["git", "show", f"{commit}:Cargo.toml"], cwd=ROOT, text=True))
-    path = RELEASES / f"{manifest['workspace']['package']['version']}.tar.xz"
-    if path.exists():
-        sys.exit(f"{path} exists; the files of a release do not change")
-    path.write_bytes(lzma.compress(subprocess.check_output(["git", "archive", commit, *INTERFACES], cwd=ROOT)))
+    BASELINE.write_bytes(lzma.compress(subprocess.check_output(["git", "archive", commit, *INTERFACES], cwd=ROOT)))
 
 
 def check() -> None:
     problems = []
-    for archive in sorted(RELEASES.iterdir()):
-        release = archive.name.removesuffix(".tar.xz")
-        with tempfile.TemporaryDirectory() as old:
-            subprocess.run(["tar", "-xC", old], input=lzma.decompress(archive.read_bytes()), check=True)
-            for path, breaks in INTERFACES.items():
-                problems += [f"{release}: {path}: {found}" for found in breaks(Path(old, path), ROOT / path)]
-        print(f"{release}: compared {', '.join(INTERFACES)}")
+    with tempfile.TemporaryDirectory() as old:
+        subprocess.run(["tar", "-xC", old], input=lzma.decompress(BASELINE.read_bytes()), check=True)
+        for path, breaks in INTERFACES.items():
+            problems += [f"{path}: {found}" for found in breaks(Path(old, path), ROOT / path)]
     if problems:
-        sys.exit("\n".join([*problems, "An interface differs from a release's. See tests/api/README.md."]))
+        sys.exit("\n".join([*problems, "An interface differs from the last release's. See tests/api/README.md."]))
+    print(f"compared {', '.join(INTERFACES)}")
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--record", metavar="COMMIT", help="record this commit as a release")
+    parser.add_argument("--record", metavar="COMMIT", help="record this commit as the baseline")
     if commit := parser.parse_args().record:
         record(commit)
     else:

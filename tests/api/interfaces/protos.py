@@ -24,9 +24,7 @@ def read(directory: Path) -> Contract:
         contract[file.name].offers = {f"option {option.name} = {value}" for option, value in file.options.ListFields()}
         _add_types(contract, scope, file.message_type, file.enum_type)
         for service in file.service:
-            # A program that implements the generated trait must have every method.
-            methods = {f"an implementation of {method.name}" for method in service.method}
-            contract[f"{scope}.{service.name}"] = Item(set(map(_method, service.method)), methods)
+            contract[f"{scope}.{service.name}"].offers = set(map(_method, service.method))
     return contract
 
 

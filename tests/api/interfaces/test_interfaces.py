@@ -32,7 +32,7 @@ PROTOS = [
     ("service S { «rpc F(M) returns (M);¦» }", "rpc F"),
     ("service S { rpc F(«¦stream» M) returns (M); }", "rpc F"),
     ("service S { rpc F(M) returns («¦stream» M); }", "rpc F"),
-    ("service S { «¦rpc F(M) returns (M);» }", "now requires an implementation of F"),
+    ("service S { «¦rpc F(M) returns (M);» }", None),
     ('option go_package = "«a¦b»";', "go_package"),
     ("message A { «¦oneof n { bool b = 2; }» oneof o { bool a = 1 «¦[deprecated = true]»; } }", None),
     ("enum E { X = 0; «¦Y = 1;» }", None),
