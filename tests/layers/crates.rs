@@ -194,6 +194,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
         &[
             "quorate-types",
             "quorate-host",
+            "quorate-tls",
             "quorate-client",
             "quorate-config",
             "quorate-import",

@@ -8,7 +8,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Try it out", &["dev", "worker", "bench"]),
     (
         "Run replicas",
-        &["serve", "etcd", "proxy", "config", "kubernetes"],
+        &["serve", "etcd", "proxy", "config", "secret", "kubernetes"],
     ),
     (
         "Operate a cluster",

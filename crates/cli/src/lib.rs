@@ -28,6 +28,7 @@ mod recover;
 mod reference;
 mod role;
 mod run;
+mod secret;
 mod serve;
 mod sessions;
 mod snapshot;
@@ -87,6 +88,8 @@ enum Command {
     Fence(fence::Arguments),
     /// Print a sample configuration file for `serve`, or check one
     Config(config::Arguments),
+    /// Create the secret that closes a cluster on a network
+    Secret(secret::Arguments),
     /// Show the state of every replica
     Status(status::Status),
     /// List the busiest clients of all replicas
@@ -244,6 +247,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Run(arguments) => run::run(arguments),
         Command::Bench(arguments) => bench::run(arguments),
         Command::Config(arguments) => config::run(arguments, environment),
+        Command::Secret(arguments) => secret::run(arguments),
         Command::Status(status) => connect::block_on(status::run(status)),
         Command::Leader(arguments) => connect::block_on(leader::run(arguments)),
         Command::Member(arguments) => connect::block_on(member::run(arguments)),

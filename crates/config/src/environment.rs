@@ -8,8 +8,11 @@ use crate::table::{SETTINGS, Setting};
 const PREFIX: &str = "QUORATE_";
 /// The variables of `--seeds` and of its alias `--endpoints`.
 pub const SEEDS_VARIABLES: [&str; 2] = ["QUORATE_SEEDS", "QUORATE_ENDPOINTS"];
+/// The cluster's secrets themselves. They have no flag, because `ps` shows flags.
+pub const SECRET_VARIABLE: &str = "QUORATE_SECRET";
 /// Known variables that do not belong to a replica setting.
-const OTHER_VARIABLES: [&str; 10] = [
+const OTHER_VARIABLES: [&str; 11] = [
+    SECRET_VARIABLE,
     "QUORATE_CONFIG",
     "QUORATE_PROXY_LISTEN",
     "QUORATE_PROXY_HTTP",

@@ -11,6 +11,7 @@ mod leader_priority;
 pub mod log_filter;
 mod raw;
 mod replicas;
+mod secret;
 mod settings;
 mod table;
 mod tls_options;
@@ -19,6 +20,7 @@ pub mod value;
 
 pub use raw::RawSettings;
 pub use replicas::parse_replicas;
+pub use secret::SecretSource;
 pub use settings::Settings;
 pub use table::{SETTINGS, Setting};
 pub use tls_options::TlsOptions;

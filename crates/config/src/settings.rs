@@ -11,6 +11,7 @@ use quorate_tls::ReplicaFiles;
 use crate::address::{HTTP_PORT, LOOPBACK, bind_host, http_address, operator_address};
 use crate::environment::Environment;
 use crate::raw::RawSettings;
+use crate::secret::SecretSource;
 use crate::tls_options::TlsOptions;
 use crate::value::{self, boolean, duration, is_off, keyword, number};
 use crate::{compaction, leader_priority, log_filter, replicas, toml_file};
@@ -50,6 +51,12 @@ pub struct Settings {
     pub http: Option<String>,
     /// The address for operators. With it, the client port serves only workers.
     pub operator_address: Option<String>,
+    /// The cluster's secrets.
+    pub secret: Option<SecretSource>,
+    /// Replicas use no secret with each other.
+    pub open_peer_port: bool,
+    /// Clients need no built-in login.
+    pub open_client_port: bool,
     /// TLS for every port except HTTP.
     pub tls: Option<ReplicaFiles>,
     /// Revocation lists, allowed names and generated certificates.
@@ -114,24 +121,36 @@ impl Settings {
     /// Merges `flags`, `environment` and the TOML file at `path`, in that order of precedence.
     pub fn read(flags: RawSettings, environment: &Environment, path: Option<&Path>) -> Result<Self, String> {
         let file = path.map(toml_file::read).transpose()?;
-        let overrides = flags.or(RawSettings::from_environment(environment));
-        Self::merge(overrides, file, &host_name())?.validated()
+        Self::from_sources(flags, environment, file)
     }
 
     /// Like [`Self::read`], but compacts with this periodic retention unless a compaction setting is given.
     pub fn read_with_retention(
-        flags: RawSettings,
+        mut flags: RawSettings,
         environment: &Environment,
         path: Option<&Path>,
         retention: &str,
     ) -> Result<Self, String> {
         let file = path.map(toml_file::read).transpose()?;
-        let mut overrides = flags.or(RawSettings::from_environment(environment));
-        let is_given = |flag| overrides.has(flag) || file.as_ref().is_some_and(|file| file.has(flag));
+        let variables = RawSettings::from_environment(environment);
+        let is_given =
+            |flag| flags.has(flag) || variables.has(flag) || file.as_ref().is_some_and(|file| file.has(flag));
         if !is_given("auto-compaction-retention") && !is_given("auto-compaction-mode") {
-            overrides.set("auto-compaction-retention", retention, "the default".to_owned());
+            flags.set("auto-compaction-retention", retention, "the default".to_owned());
         }
-        Self::merge(overrides, file, &host_name())?.validated()
+        Self::from_sources(flags, environment, file)
+    }
+
+    fn from_sources(
+        flags: RawSettings,
+        environment: &Environment,
+        file: Option<RawSettings>,
+    ) -> Result<Self, String> {
+        let secret = SecretSource::choose(flags.path("secret-file")?, environment)?;
+        let overrides = flags.or(RawSettings::from_environment(environment));
+        let mut settings = Self::merge(overrides, file, &host_name())?;
+        settings.secret = secret.or(settings.secret);
+        settings.validated()
     }
 
     /// Parses the text of a TOML file, for a host named `host`.
@@ -155,6 +174,8 @@ impl Settings {
         if settings.tls_options.client_auto {
             return Err("QUORATE_TLS_CLIENT_AUTO would lock out the chart's own clients".to_owned());
         }
+        // The file exists only in the replica's pod.
+        settings.secret = None;
         // The certificate rules need those files too.
         settings.tls_options = TlsOptions::parse(&RawSettings::default())?;
         settings.validated()
@@ -233,6 +254,9 @@ impl Settings {
             operator_address: values.parse("operator-address", |text| {
                 (!is_off(text)).then(|| operator_address(text)).transpose()
             })?,
+            secret: values.path("secret-file")?.map(SecretSource::File),
+            open_peer_port: values.parse("open-peer-port", boolean)?,
+            open_client_port: values.parse("open-client-port", boolean)?,
             tls,
             tls_options,
             require_login: values.parse("require-login", boolean)?,

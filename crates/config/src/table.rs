@@ -72,6 +72,15 @@ pub const SETTINGS: &[Setting] = &[
         "Address for operators, such as `127.0.0.1:2381`, or `off`. With it, the client port serves only \
          what workers need; the etcd API, backups and changes of pools or members are served only here. \
          Without a host, that of `--bind`"),
+    setting("secret-file", "FILE", None,
+        "The cluster's secret, from `quorate secret create`. Replicas authenticate each other with it, and \
+         the built-in logins derive from it. Of several secrets, one a line, the first signs and all are \
+         accepted. The variable `QUORATE_SECRET` can hold them instead"),
+    setting("open-peer-port", "BOOL", Some("false"),
+        "For a trusted network: use no secret between replicas, so that any host can act as a replica and \
+         read all data. Use the same value on all replicas"),
+    setting("open-client-port", "BOOL", Some("false"),
+        "For a trusted network: serve clients without a login, unless etcd authentication is enabled"),
     setting("tls-cert", "FILE", None,
         "This replica's certificate (PEM). With the key and the CA, it enables TLS on every port \
          except HTTP. The files are reloaded when they change"),

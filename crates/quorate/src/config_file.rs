@@ -41,6 +41,8 @@ impl Builder {
             .replicas(settings.replicas.clone())
             .joins(settings.join_only) // Join an existing cluster instead of forming one.
             .data_dir(&settings.data_dir)
+            .open_peer_port(settings.open_peer_port)
+            .open_client_port(settings.open_client_port)
             .require_login(settings.require_login)
             .require_permissions(settings.require_permissions)
             .client_cert_user(settings.client_cert_user)
@@ -67,6 +69,7 @@ impl Builder {
             .0
             .leader_priority_names
             .clone_from(&settings.leader_priority_names);
+        builder.0.secret.clone_from(&settings.secret);
         if let Some(domain) = &settings.peers_dns {
             builder = builder.peers_dns(domain);
         }

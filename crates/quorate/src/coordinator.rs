@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::stream::{self, Stream};
+use quorate_config::SecretSource;
 use quorate_etcd::{EtcdVersion, LeasePolicy};
 use quorate_host::{BoxFuture, Clock, Network};
 use quorate_replica::{AutoCompaction, Fault, Leadership, MemberConfig, Profile, Replica, SnapshotEvery};
@@ -412,6 +413,30 @@ impl Builder {
     /// that.
     pub fn grpc_keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
         self.0.server.keepalive = Keepalive::new(interval, timeout);
+        self
+    }
+
+    /// Reads the cluster's secret from this file at the start. A replica that listens beyond loopback needs it: replicas
+    /// authenticate each other with it, unless they have [`Self::tls`], and the built-in logins derive from it.
+    ///
+    /// A secret has at least 32 characters, and `quorate secret create` makes one. Of several secrets, separated by
+    /// white space, the first signs and all are accepted.
+    pub fn secret_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.0.secret = Some(SecretSource::File(path.into()));
+        self
+    }
+
+    /// If true, replicas use no secret with each other, so any host can act as a replica and read all data. It is for
+    /// a trusted network, and leaves [`Self::tls`] in force. The default is false. Use the same value on every replica.
+    pub fn open_peer_port(mut self, is_open: bool) -> Self {
+        self.0.is_peer_port_open = is_open;
+        self
+    }
+
+    /// If true, a client needs no login unless etcd's authentication is on, even if there is a secret. It is for a
+    /// trusted network. The default is false.
+    pub fn open_client_port(mut self, is_open: bool) -> Self {
+        self.0.is_client_port_open = is_open;
         self
     }
 

@@ -41,7 +41,7 @@ pub enum StartError {
     /// A TLS file cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A port cannot be bound.
+    /// A port cannot be bound, or the settings do not protect it. Then `cause` has the kind `InvalidInput`.
     #[error("{}", listen_message(.what, .address, .cause))]
     Listen {
         /// The purpose of the port.
@@ -55,6 +55,33 @@ pub enum StartError {
     /// The data directory cannot be opened.
     #[error(transparent)]
     Store(#[from] OpenError),
+}
+
+/// The cause of a [`StartError::Listen`] that the settings are to blame for. Programs match on `StartError` without a
+/// wildcard, so it cannot gain a variant.
+#[derive(Debug, thiserror::Error)]
+#[error("the replica was not started")]
+struct Refusal {
+    why: String,
+}
+
+impl StartError {
+    /// The settings do not allow opening this port. `why` is the whole message.
+    pub(crate) fn refused(what: Port, address: &str, why: impl Into<String>) -> Self {
+        Self::Listen {
+            what,
+            address: address.to_owned(),
+            cause: io::Error::new(io::ErrorKind::InvalidInput, Refusal { why: why.into() }),
+        }
+    }
+
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Listen { cause, .. } if refusal(cause).is_some())
+    }
+}
+
+fn refusal(cause: &io::Error) -> Option<&Refusal> {
+    cause.get_ref()?.downcast_ref()
 }
 
 /// The purpose of a port.
@@ -82,6 +109,9 @@ impl fmt::Display for Port {
 }
 
 fn listen_message(what: &Port, address: &str, cause: &io::Error) -> String {
+    if let Some(refusal) = refusal(cause) {
+        return refusal.why.clone();
+    }
     match cause.kind() {
         io::ErrorKind::AddrInUse => format!(
             "the address {address} (for {what}) is in use; stop the program that uses it, or choose another \

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::SecretSource;
 use quorate_etcd::TokenChecker;
 use quorate_etcd::limits::TOKEN_TTL;
 use quorate_host::{Clock, Network, SystemClock, Tcp, hard_memory_limit_bytes};
@@ -12,13 +13,14 @@ use quorate_replica::{
 };
 use quorate_server::{Environment, Forwarder, Lifecycle, Options, RequestLog, RequestLogSettings, Server};
 use quorate_store::{RepairableStore, Store};
+use quorate_tls::Secrets;
 use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::application::Application;
 use crate::auth::{self, EtcdAuthorizer};
-use crate::error::StartError;
+use crate::error::{Port, StartError};
 use crate::etcd_directory;
 use crate::etcd_peers::{self, EtcdPeerCheck};
 use crate::leader_guard::LeaderContext;
@@ -56,6 +58,9 @@ pub(crate) struct StartOptions {
     pub(crate) version: String,
     pub(crate) server: Options,
     pub(crate) request_log: RequestLogSettings,
+    pub(crate) secret: Option<SecretSource>,
+    pub(crate) is_peer_port_open: bool,
+    pub(crate) is_client_port_open: bool,
     pub(crate) tls: TlsSettings,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -108,6 +113,9 @@ impl Default for StartOptions {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             server: Options::default(),
             request_log: RequestLogSettings::default(),
+            secret: None,
+            is_peer_port_open: false,
+            is_client_port_open: false,
             tls: TlsSettings::default(),
             network: Arc::new(Tcp),
             clock: Arc::new(SystemClock),
@@ -122,7 +130,14 @@ impl Default for StartOptions {
 impl StartOptions {
     pub(crate) fn check(&self) -> Result<(), StartError> {
         let (config, _) = self.validated_config()?;
-        Ok(self.tls.load(&own_member_config(&config)).map(drop)?)
+        let own_config = own_member_config(&config);
+        self.secrets(&own_config)?;
+        Ok(self.tls.load(&own_config).map(drop)?)
+    }
+
+    fn secrets(&self, own_config: &MemberConfig) -> Result<Option<Secrets>, StartError> {
+        let secrets = self.secret.as_ref().map(SecretSource::load).transpose();
+        secrets.map_err(|error| StartError::refused(Port::Peers, &own_config.peer_address, error.to_string()))
     }
 
     /// The embedding program's tasks and handlers run on `program`.
@@ -130,6 +145,7 @@ impl StartOptions {
         self.is_login_required |= self.are_permissions_required;
         let (config, storage) = self.validated_config()?;
         let own_config = own_member_config(&config);
+        let secrets = self.secrets(&own_config)?;
         let tls = self.tls.load(&own_config)?;
         if let Storage::Directory(path) = &storage {
             etcd_directory::reject_if_etcd_data_dir(path, &config)?;
@@ -283,6 +299,9 @@ impl StartOptions {
             name = %own_config.name,
             clients = own_config.client_address,
             operators = operator_address,
+            secrets = secrets.map_or(0, |secrets| secrets.iter().count()),
+            open_peer_port = self.is_peer_port_open,
+            open_client_port = self.is_client_port_open,
             "replica started"
         );
         let mut tasks = JoinSet::new();

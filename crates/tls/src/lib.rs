@@ -31,6 +31,7 @@ mod reload;
 mod replica;
 mod revocation;
 mod rules;
+mod secret;
 mod self_signed;
 mod verifier;
 
@@ -40,4 +41,5 @@ pub use error::{FileKind, TlsError};
 pub use reload::RELOAD_INTERVAL;
 pub use replica::{ReplicaFiles, ReplicaTls};
 pub use rules::CertificateRules;
+pub use secret::{Secret, SecretError, Secrets};
 pub use self_signed::https_network;

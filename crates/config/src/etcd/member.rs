@@ -13,6 +13,7 @@ use super::table::Handling;
 use super::{clamp, tls, yaml_file};
 use crate::environment::Environment;
 use crate::raw::RawSettings;
+use crate::secret::SecretSource;
 use crate::settings::Settings;
 use crate::tls_options::FIXTURES_DIR;
 use crate::toml_file::read_text;
@@ -89,6 +90,7 @@ impl Member {
             .or(quorate_values)
             .or(etcd_defaults(given_name));
         let mut settings = Settings::without_cluster(values)?;
+        settings.secret = SecretSource::choose(None, &quorate)?;
 
         let has_data = settings.data_dir.read_dir().is_ok_and(|mut entries| {
             entries.any(|entry| {

@@ -74,6 +74,7 @@ pub fn to_failure(error: &StartError) -> Failure {
         | StartError::Tls(_)
         | StartError::Leases(_)
         | StartError::NoStore => Failure::Usage(line),
+        StartError::Listen { .. } if error.is_refusal() => Failure::Usage(error.to_string()),
         StartError::Store(error) if error.is_damage() => {
             Failure::Fault(format!("{line}; {}", error.damage_advice()))
         }
