@@ -7,7 +7,8 @@
 #   docker compose -f deploy/compose.yaml kill --signal KILL a
 #
 # Clients run in this network and begin at a:2379, b:2379 or c:2379: a client is sent on to the leader by its name, which
-# the machine outside cannot resolve. `down` keeps the volumes, `down --volumes` deletes the cluster.
+# the machine outside cannot resolve. They log in as `docker compose -f deploy/compose.yaml exec a quorate secret login worker`
+# prints, or with `operator`. `down` keeps the volumes, `down --volumes` deletes the cluster and its secret.
 name: quorate
 
 x-replica: &replica
@@ -18,6 +19,9 @@ x-replica: &replica
   stop_grace_period: 60s
   networks:
     - quorate
+  depends_on:
+    secret:
+      condition: service_completed_successfully
   user: "65532:65532"
   read_only: true
   cap_drop:
@@ -42,9 +46,20 @@ x-replica: &replica
   environment: &environment
     QUORATE_REPLICAS: a=a,b=b,c=c
     QUORATE_DATA_DIR: /var/lib/quorate/data
+    QUORATE_SECRET_FILE: /etc/quorate/cluster-secret/secret
     QUORATE_PROFILE: lan
 
 services:
+  # Creates the cluster's secret at the first start.
+  secret:
+    image: ${QUORATE_IMAGE:-quorate:0.10.0}
+    entrypoint: [sh, -c, "test -e secret || quorate secret create secret"]
+    working_dir: /var/lib/quorate
+    network_mode: none
+    user: "65532:65532"
+    volumes:
+      # A new volume gets the owner that this directory has in the image.
+      - secret:/var/lib/quorate
   a:
     <<: *replica
     hostname: a
@@ -56,6 +71,7 @@ services:
     volumes:
       # In the short syntax, Compose takes `a:` for a Windows drive.
       - {type: volume, source: a, target: /var/lib/quorate}
+      - secret:/etc/quorate/cluster-secret:ro
   b:
     <<: *replica
     hostname: b
@@ -66,6 +82,7 @@ services:
       - 127.0.0.1:9092:9091
     volumes:
       - {type: volume, source: b, target: /var/lib/quorate}
+      - secret:/etc/quorate/cluster-secret:ro
   c:
     <<: *replica
     hostname: c
@@ -76,6 +93,7 @@ services:
       - 127.0.0.1:9093:9091
     volumes:
       - {type: volume, source: c, target: /var/lib/quorate}
+      - secret:/etc/quorate/cluster-secret:ro
 
 networks:
   quorate: {}
@@ -84,3 +102,4 @@ volumes:
   a: {}
   b: {}
   c: {}
+  secret: {}

@@ -27,6 +27,8 @@ def compose(report):
     check."""
     services = yaml.safe_load(COMPOSE.read_text())["services"]
     laid = yaml.safe_load(COMPOSE_MILVUS.read_text())["services"]
+    # These run once, before the replicas.
+    del services["secret"], laid["certificate"]
     docker = find("docker")
     by_docker = docker and subprocess.run([docker, "compose", "version"], capture_output=True).returncode == 0
     for files in ([COMPOSE], [COMPOSE, COMPOSE_MILVUS], [COMPOSE, COMPOSE_MILVUS, COMPOSE_PROXY]):

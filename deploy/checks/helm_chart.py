@@ -1,5 +1,6 @@
 """The Helm chart: it renders, rejects bad values, and agrees with the kustomize files. Each check yields its problems."""
 
+import base64
 import shutil
 import subprocess
 import tempfile
@@ -42,10 +43,11 @@ FEATURES = {
         "--set=extraPorts[0].name=api,extraPorts[0].port=8080,extraPorts[0].servicePort=80",
         "--set=extraPorts[1].name=on,extraPorts[1].port=8081,programService.type=NodePort,programService.annotations.a=b",
     ],
+    "open ports": ["--set=openPeerPort=true,openClientPort=true,auth.requireLogin=false"],
     "the operators' port": ["--set=operatorPort=true,backup.enabled=true"],
     "placement and policy": [
         "--set=placement.nodeSelector.a=b,placement.tolerations[0].operator=Exists,placement.priorityClassName=a",
-        "--set=image.pullSecrets[0]=a,storage.className=a,podAnnotations.a=b,reconciler.continuous=true",
+        "--set=image.pullSecrets[0]=a,storage.className=a,podAnnotations.a=b,reconciler.continuous=true,secret.existingName=a",
         "--set=networkPolicy.clientsFrom[0].podSelector.matchLabels.a=b,backup.enabled=true,backup.existingClaim=a",
     ],
 }
@@ -67,6 +69,13 @@ REJECTED = {
     "operatorPort=true,extraPorts[0].name=operators,extraPorts[0].port=80": "the name operators is taken",
     "settings.operator_address=:2381": "use operatorPort",
     "extraEnv[0].name=QUORATE_OPERATOR_ADDRESS": "set by the chart",
+    "settings.open_peer_port=true": "use openPeerPort",
+    "settings.open_client_port=true": "use openClientPort",
+    "settings.secret=a": "set by the chart",
+    "extraEnv[0].name=QUORATE_SECRET": "set by the chart",
+    "secret.rotation=next": "rotation",
+    "secret.rotation=add,secret.existingName=a": "the chart's own Secret",
+    "reconciler.continuous=true": "deploy/kubernetes/secrets quorate",
     "extraEnv.A=b": "extraEnv",
     "extraEnv[0].name=A,extraEnv[0].value=1": "string",
     "extraEnv[0].name=QUORATE_DATA_DIR": "set by the chart",
@@ -186,12 +195,33 @@ def backup_claim() -> Iterator[str]:
 
 def plain_manifests() -> Iterator[str]:
     """The output of `helm template` is applied whole."""
-    result = helm("template", "quorate", str(CHART), "--set=reconciler.continuous=true")
+    result = helm("template", "quorate", str(CHART), "--set=reconciler.continuous=true,secret.existingName=a")
+    if result.returncode != 0:
+        yield result.stderr
     for each in parse(result.stdout):
         if "helm.sh/hook" in each["metadata"].get("annotations", {}):
             yield f"helm template prints the hook {each['metadata']['name']}"
     if not any(each["kind"] == "Pod" for each in render([])):
         yield "an installation has no test"
+
+
+def stable_render() -> Iterator[str]:
+    """Argo CD renders the chart again for each sync, and cannot look the live Secret up."""
+    for values in ([], ["--set=secret.rotation=add"], *FEATURES.values()):
+        if (objects := render(values)) != render(values) or any(each["kind"] == "Secret" for each in objects):
+            yield f"with {values}, a render without a cluster has a Secret or changes"
+
+
+def printed_secrets(binary: str) -> Iterator[str]:
+    """The script gives workers the login that the binary derives, from a new secret and from a list."""
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(f"{'a' * 32}\r\n{'b' * 32}", file=file, flush=True)
+        for arguments, count in (([], 1), ([file.name], 2)):
+            objects = parse(subprocess.check_output(["deploy/kubernetes/secrets", "quorate", *arguments], text=True))
+            data = {key: base64.b64decode(value).decode() for each in objects for key, value in each["data"].items()}
+            login = subprocess.check_output([binary, "secret", "login", "worker"], env={"QUORATE_SECRET": data["secret"]}, text=True)
+            if login.strip() != f"{data['username']}:{data['password']}" or len(data["secret"].split()) != count:
+                yield f"with {arguments}, deploy/kubernetes/secrets prints {data}"
 
 
 def nested_settings() -> Iterator[str]:
@@ -247,7 +277,7 @@ def own_variables_and_files() -> Iterator[str]:
     for values in ([], FEATURES["restore, TLS and auth"]):
         expected = render(values)
         pod = stateful_set(expected)["template"]["spec"]
-        pod.setdefault("volumes", []).append({"name": "a", "secret": {"secretName": "a"}})
+        pod["volumes"].append({"name": "a", "secret": {"secretName": "a"}})
         (container,) = pod["containers"]
         container["env"].append({"name": "NAME", "value": "b"})
         container["envFrom"] = [{"secretRef": {"name": "a"}}]
@@ -338,6 +368,7 @@ CHECKS = {
     "the key of a restore is stable": rebuild_key,
     "the default backups fit their claim": backup_claim,
     "helm template prints no hook for the continuous reconciler": plain_manifests,
+    "a render without a cluster draws no secret": stable_render,
     "a nested setting overrides the flat one": nested_settings,
     "each pod gets its leader priority": leader_priorities,
     "the stop delay takes no time from a graceful stop": stop_delay,
@@ -357,7 +388,7 @@ def overlay(name: str, objects: list[Object]) -> Iterator[str]:
     spec = stateful_set(objects)
     if name == "base":
         yield from (f"base: {field} is immutable" for field, value in IMMUTABLE.items() if spec[field] != value)
-    if comparable(spec) != comparable(stateful_set(render(["--set=kustomizeBase=true", *OVERLAYS[name]]))):
+    if comparable(spec) != comparable(stateful_set(render(["--set=kustomizeBase=true,secret.existingName=quorate-secret", *OVERLAYS[name]]))):
         yield f"{name} differs from the chart with {OVERLAYS[name]}"
 
 

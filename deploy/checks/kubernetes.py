@@ -62,6 +62,8 @@ def helm(report, binary):
         found = list(problems())
         if report.check(not found, "; ".join(found)):
             report.say(claim)
+    for problem in helm_chart.printed_secrets(binary):
+        report.fail(problem)
     for name, values in {"defaults": [], **helm_chart.FEATURES}.items():
         documents = helm_chart.render(values)
         known = [d for d in documents if not d["apiVersion"].startswith(("cert-manager.io", "monitoring.coreos.com"))]
@@ -118,8 +120,9 @@ def consistent(report, name, documents):
     safe = container["securityContext"]
     wrong(safe["readOnlyRootFilesystem"] and pod["securityContext"]["runAsNonRoot"], "it may do too much")
     volumes = {claim["metadata"]["name"] for claim in spec["volumeClaimTemplates"]}
+    volumes |= {volume["name"] for volume in pod["volumes"]}
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    wrong(set(mounts) == volumes, "the mounts are not the claims")
+    wrong(set(mounts) == volumes, "the mounts are not the volumes")
 
     replicas = [environment(container["env"], f"quorate-{n}", "some-namespace") for n in range(spec["replicas"])]
     for each in replicas:

@@ -23,6 +23,7 @@ PRESETS = [Path("deploy/helm/quorate/values-milvus.yaml"), Path("deploy/kubernet
 # The one that the guides use.
 NAMESPACE = "coordinator"
 COORDINATORS = [f"{kind}Coordinator" for kind in ("mix", "root", "query", "data", "index")]
+NODES = ["proxy", "standalone", *(f"{kind}Node" for kind in ("query", "data", "index", "streaming"))]
 TIMEOUT_S = 120
 # Takes Milvus' place: writes a key at the endpoint that Milvus would use.
 PROGRAM = """
@@ -78,6 +79,9 @@ def values() -> Iterator[str]:
     for name in COORDINATORS:
         if any(variable not in proxied[name]["extraEnv"] for variable in direct[name]["extraEnv"]):
             yield f"values-proxy.yaml drops some of the variables of {name}"
+    for name in [*COORDINATORS, *NODES]:
+        if not {f"ETCD_AUTH_{part}" for part in ("ENABLED", "USERNAME", "PASSWORD")} <= {each["name"] for each in direct[name]["extraEnv"]}:
+            yield f"{name} has no login"
     for kind in ("mix", "root", "query", "data"):
         if f"by-dev/meta/session/{kind}coord" not in fence_variables(kind).get("QUORATE_STANDBY_FOR", "").split(","):
             yield f"{kind}Coordinator does not declare the key of its role"
@@ -99,13 +103,14 @@ def compose_variables(file: str) -> dict[str, str]:
 
 def compose() -> Iterator[str]:
     direct, proxied = compose_variables("compose.yaml"), compose_variables("compose-proxy.yaml")
-    wanted = {"QUORATE_SEEDS": direct["ETCD_ENDPOINTS"], "ETCD_ENDPOINTS": dockerfile("ENV ETCD_ENDPOINTS=")}
+    wanted = {"QUORATE_SEEDS": direct["ETCD_ENDPOINTS"], "ETCD_ENDPOINTS": dockerfile("ENV ETCD_ENDPOINTS="), "ETCD_SSL_ENABLED": "false"}
+    wanted |= {f"QUORATE_TLS_{ours}": direct[f"ETCD_SSL_TLS{its}"] for ours, its in {"CERT": "CERT", "KEY": "KEY", "CA": "CACERT"}.items()}
     if proxied != wanted:
         yield f"the variables in compose-proxy.yaml are not {wanted}"
 
 
 def fence_variables(kind: str = "mix") -> dict[str, str]:
-    return {each["name"]: each["value"] for each in read("values-proxy.yaml")[f"{kind}Coordinator"]["extraEnv"]}
+    return {each["name"]: each.get("value", "") for each in read("values-proxy.yaml")[f"{kind}Coordinator"]["extraEnv"]}
 
 
 def variables(binary: str) -> Iterator[str]:
@@ -147,7 +152,7 @@ def checks(binary: str) -> dict[str, Iterator[str]]:
     """Each claim with the problems that contradict it. The chart's checks report it if helm is missing."""
     with_helm = {"Milvus dials the replicas' Services, which the certificate names": addresses()} if shutil.which("helm") else {}
     return with_helm | {
-        "Milvus' values fence exactly the coordinators that have a standby": values(),
+        "Milvus' values give every process a login, and fence exactly the coordinators that have a standby": values(),
         "only coordinators stop at once, and the lease policy is off": harmful_settings(),
         "Compose puts an unfenced proxy between Milvus and the replicas": compose(),
         "the proxy knows the variables in Milvus' files": variables(binary),

@@ -25,6 +25,12 @@ class Replica:
         self.log = Path(directory) / f"{environment['QUORATE_NAME']}.log"
         data = Path(directory) / environment["QUORATE_NAME"]
         flags = ["--bind", address, "--http", f"{address}:9091", "--data-dir", str(data)]
+        secret = Path(directory) / "secret"
+        if not secret.exists():
+            subprocess.run([binary, "secret", "create", secret], check=True, capture_output=True)
+        # The files of the containers are not here. tests/milvus runs the replicas with their certificate.
+        environment = {name: value for name, value in environment.items() if not name.startswith("QUORATE_TLS_")}
+        environment["QUORATE_SECRET_FILE"] = str(secret)
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
                 [binary, "serve", *flags, "--stop-with-parent", str(os.getpid())],
@@ -74,9 +80,9 @@ def settings(report, binary, directory):
     printed = subprocess.run([binary, "config"], capture_output=True, text=True).stdout
     report.check(printed == commented, "`quorate config` prints something else than deploy/quorate.toml")
     # Every key, uncommented; the list of replicas and the domain of a StatefulSet, which exclude one another, in turns.
-    # Without TLS: its keys name files that an operator brings, and the check reads them.
+    # Without TLS and the secret: their keys name files that an operator brings, and the check reads them.
     keys = re.sub(r"^#(?=[a-z_.]+ = )", "", commented, flags=re.M)
-    keys = re.sub(r"^tls_[a-z_]+ = .*$", "", keys, flags=re.M)
+    keys = re.sub(r"^(tls_[a-z_]+|secret_file) = .*$", "", keys, flags=re.M)
     listed = re.sub(r"^(peers_dns|group_size) = .*$", "", keys, flags=re.M)
     in_a_set = re.sub(r"^replicas = .*$", "", re.sub(r'^name = .*$', 'name = "quorate-0"', keys, flags=re.M), flags=re.M)
     good = True

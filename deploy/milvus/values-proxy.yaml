@@ -11,20 +11,23 @@ externalEtcd:
 # These lists replace those in values.yaml.
 mixCoordinator:
   extraEnv:
+    - &auth {name: ETCD_AUTH_ENABLED, value: "true"}
+    - &user {name: ETCD_AUTH_USERNAME, valueFrom: {secretKeyRef: {name: milvus-quorate, key: username}}}
+    - &password {name: ETCD_AUTH_PASSWORD, valueFrom: {secretKeyRef: {name: milvus-quorate, key: password}}}
     - &fence {name: QUORATE_FENCE_TTL, value: 3s}
     - &stop {name: GRPC_GRACEFULSTOPTIMEOUT, value: "0"}
     # The key of 2.6, and that of earlier releases.
     - name: QUORATE_STANDBY_FOR
       value: by-dev/meta/session/mixcoord,by-dev/meta/session/rootcoord
 rootCoordinator:
-  extraEnv: [*fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/rootcoord}]
+  extraEnv: [*auth, *user, *password, *fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/rootcoord}]
 queryCoordinator:
-  extraEnv: [*fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/querycoord}]
+  extraEnv: [*auth, *user, *password, *fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/querycoord}]
 dataCoordinator:
-  extraEnv: [*fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/datacoord}]
+  extraEnv: [*auth, *user, *password, *fence, *stop, {name: QUORATE_STANDBY_FOR, value: by-dev/meta/session/datacoord}]
 # From 2.3 on, the data coordinator does this one's work.
 indexCoordinator:
-  extraEnv: [*fence, *stop]
+  extraEnv: [*auth, *user, *password, *fence, *stop]
 
 # This replaces the text in values.yaml. With the keepalive, Milvus' processes give up on a coordinator that is suspended or
 # whose host is dead.

@@ -30,10 +30,18 @@ class Access:
     certificate: Path | None = None
     key: Path | None = None
     password: str | None = None
+    user: str = "root"
+
+    @classmethod
+    def built_in(cls, namespace, login="operator"):
+        """A login that derives from the cluster's secret. The first pod must be running."""
+        printed = namespace.kubectl("exec", "quorate-0", "--", "quorate", "secret", "login", login)
+        user, password = printed.decode().strip().split(":")
+        return cls(user=user, password=password)
 
 
 class GrpcClient:
-    """Keeps one connection. Like etcd's own client, it waits for that connection and never repeats a call that was sent."""
+    """Keeps one connection. Like etcd's own client, it waits for that connection and repeats a call only if its token was rejected."""
 
     def __init__(self, address, host, access, port=2379):
         options = [
@@ -50,7 +58,7 @@ class GrpcClient:
         else:
             self.channel = grpc.insecure_channel(f"{address}:{port}", options)
         self._kv = services.KVStub(self.channel)
-        self._password = access.password
+        self._access = access
         self._metadata = None
 
     def put(self, key):
@@ -64,15 +72,18 @@ class GrpcClient:
         return response.header.cluster_id, {kv.key.decode(): (kv.mod_revision, kv.version) for kv in response.kvs}
 
     def _call(self, method, request, timeout=CALL_TIMEOUT_S):
+        has_old_token = bool(self._metadata)
         try:
-            if self._password and not self._metadata:
-                login = rpc.AuthenticateRequest(name="root", password=self._password)
+            if self._access.password and not self._metadata:
+                login = rpc.AuthenticateRequest(name=self._access.user, password=self._access.password)
                 response = services.AuthStub(self.channel).Authenticate(login, timeout=timeout, wait_for_ready=True)
                 self._metadata = [("token", response.token)]
             return method(request, timeout=timeout, wait_for_ready=True, metadata=self._metadata)
         except grpc.RpcError as error:
             if error.code() == grpc.StatusCode.UNAUTHENTICATED:
                 self._metadata = None
+                if has_old_token:
+                    return self._call(method, request, timeout)
             raise CallFailed(f"{error.code().name}: {error.details()}") from None
 
 
@@ -85,7 +96,7 @@ class Etcdctl:
         self.command = [*wrapper, ETCD_BIN / "etcdctl", f"--endpoints={endpoints}"]
         self.command += [f"--dial-timeout={CALL_TIMEOUT_S}s", f"--command-timeout={CALL_TIMEOUT_S}s"]
         self.command += [f"--cacert={access.ca}", f"--cert={access.certificate}", f"--key={access.key}"] if access.ca else []
-        self.command += [f"--user=root:{access.password}"] if access.password else []
+        self.command += [f"--user={access.user}:{access.password}"] if access.password else []
 
     def call(self, *arguments):
         done = subprocess.run([*self.command, "-w", "json", *arguments], capture_output=True, text=True, check=False)

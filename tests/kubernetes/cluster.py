@@ -1,5 +1,6 @@
 """Settings, queries and faults of a Quorate cluster that are the same for Helm and kustomize."""
 
+import base64
 import json
 import time
 
@@ -18,6 +19,17 @@ def fails(action, error=CommandFailed):
     except error as failure:
         return str(failure)
     raise AssertionError("an action that must fail succeeded")
+
+
+def create_secrets(namespace):
+    """What the user of kustomize or Argo CD runs once."""
+    namespace.kubectl("create", "-f", "-", stdin=namespace.run("deploy/kubernetes/secrets", "quorate"))
+
+
+def worker_login(namespace):
+    """The login in the workers' Secret, as USER:PASSWORD."""
+    data = namespace.get("secret", "quorate-worker")["data"]
+    return ":".join(base64.b64decode(data[key]).decode() for key in ("username", "password"))
 
 
 def quorate(namespace, *arguments, pod="quorate-0", check=True):

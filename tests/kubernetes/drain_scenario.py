@@ -28,8 +28,10 @@ def drain(namespace):
     pod_hosts = [namespace.host(pod) for pod in PODS]
     stale_dns = freeze_dns(namespace, service_hosts + pod_hosts)
 
+    operator = Access.built_in(namespace)
+
     def etcdctl(hosts):
-        return Etcdctl([f"{host}:2379" for host in hosts], Access(), stale_dns)
+        return Etcdctl([f"{host}:2379" for host in hosts], operator, stale_dns)
 
     load = Workload(namespace, etcdctl=etcdctl(service_hosts))
     # The second proxy can find the new pods only through the replicas' hints.

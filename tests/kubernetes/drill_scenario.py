@@ -19,7 +19,8 @@ def drill(namespace):
         load.check()
         copied = {write.key for write in load.writes if write.revision}
         copy_volumes(namespace, copy)
-        fails(lambda: Release(copy).install(*BACKUPS, flags=["--timeout=30s"]))
+        copy_objects(namespace, copy, "secret", "quorate-secret", "quorate-worker")
+        fails(lambda: Release(copy).install(*BACKUPS, flags=["--timeout=30s", "--take-ownership", "--force-conflicts"]))
         copy.wait_running(3)
         check_inert(copy)
         with load.no_failed_call():
@@ -40,7 +41,7 @@ def drill(namespace):
             # These volumes have the markers of that recovery, and the ConfigMaps its record. The id is the same.
             with namespace.another("second") as second:
                 copy_volumes(copy, second)
-                copy_config_maps(copy, second)
+                copy_objects(copy, second, "configmap", "quorate", "quorate-rebuilds")
                 Release(second).adopt_copy()
                 check_adopted(second, [namespace, copy], copied, late)
         assert not load.read("quorate-0", "only-in/"), "a write to a copy reached the original"
@@ -58,15 +59,15 @@ def copy_volumes(source, target):
             shell(f"tar -x -C {VOLUME}", archive)
 
 
-def copy_config_maps(source, target):
-    for name in ("quorate", "quorate-rebuilds"):
-        config_map = source.get("configmap", name)
-        config_map["metadata"] = {key: config_map["metadata"][key] for key in ("name", "labels", "annotations")}
-        target.kubectl("create", "-f", "-", stdin=json.dumps(config_map).encode())
+def copy_objects(source, target, kind, *names):
+    for name in names:
+        copy = source.get(kind, name)
+        copy["metadata"] = {key: copy["metadata"][key] for key in ("name", "labels", "annotations")}
+        target.kubectl("create", "-f", "-", stdin=json.dumps(copy).encode())
 
 
 def client(namespace, name):
-    return GrpcClient(namespace.pods[name].ip, namespace.host(name), Access())
+    return GrpcClient(namespace.pods[name].ip, namespace.host(name), Access.built_in(namespace))
 
 
 def check_inert(copy):

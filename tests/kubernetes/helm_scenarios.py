@@ -1,5 +1,6 @@
 """Scenarios for the Helm chart. Each gets an empty namespace, and leaving a `Workload` checks its writes."""
 
+import itertools
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -14,26 +15,74 @@ from cluster import (
     members,
     quorate,
     voters,
+    worker_login,
 )
 from release import BACKUPS, CHART, PREVIOUS_COMMIT, Release
 from workload import MARKER, Workload
 
-from clients import Access, CallFailed
+from clients import Access, CallFailed, Etcdctl
 
 # How long the reconciler gets to evict a pod that it must not evict.
 WATCH_S = 15
 
 
+def assert_closed(namespace):
+    """Only a caller with a login is served, and the workers' Secret has one with a worker's rights."""
+    assert "user name is empty" in fails(lambda: Etcdctl(namespace.pod_addresses(), Access()).put("anonymous"), CallFailed)
+    as_worker = f"--user={worker_login(namespace)}"
+    quorate(namespace, "role", "list", as_worker)
+    assert "worker" in fails(lambda: quorate(namespace, "table", "list", as_worker)).rpartition("--output=json")[2]
+
+
 def install(namespace):
-    """`helm test` passes, and a new installation finds the data of the one before."""
+    """The cluster is closed, `helm test` passes, and a new installation finds the data and the logins of the one before."""
     release = Release(namespace)
     release.install()
     with Workload(namespace) as load:
         with load.no_failed_call():
             release.test()
         assert members(namespace) == voters(3)
+        assert_closed(namespace)
         release.uninstall()
         release.install()
+
+
+def secret_rotation(namespace):
+    """Three upgrades replace the secret. One that would split the replicas is refused."""
+    release = Release(namespace)
+    release.install("stopDelaySeconds=0")
+    first, worker = Access.built_in(namespace), worker_login(namespace)
+
+    def put(access):
+        namespace.wait_for_dns()
+        Etcdctl(namespace.pod_addresses(), access).put("key")
+
+    def rotate(step):
+        old = namespace.pods
+        release.upgrade(f"secret.rotation={step}")
+        namespace.wait_ready(3, replaced=old.values())
+
+    old = namespace.uids()
+    assert "would not accept each other's secret" in fails(lambda: release.upgrade("secret.rotation=switch"))
+    assert "cannot change openPeerPort" in fails(lambda: release.upgrade("openPeerPort=true"))
+    assert "does not exist" in fails(lambda: release.upgrade("secret.existingName=missing"))
+    release.upgrade("secret.existingName=quorate-secret")
+    release.upgrade("secret.existingName=")
+    assert namespace.uids() == old, "a pod was replaced"
+
+    rotate("add")
+    assert (Access.built_in(namespace), worker_login(namespace)) == (first, worker)
+    rotate("switch")
+    second, old = Access.built_in(namespace), namespace.uids()
+    release.upgrade()
+    assert namespace.uids() == old, "repeating a step replaced a pod"
+    put(first)
+    put(second)
+    rotate("")
+    put(second)
+    assert "authentication failed" in fails(lambda: put(first), CallFailed)
+    assert worker_login(namespace) != worker
+    assert_closed(namespace)
 
 
 def leader_killed(namespace):
@@ -143,7 +192,7 @@ def lost_quorum(namespace):
 
 
 def rollbacks(namespace):
-    """Wrong settings change nothing, a failed scale-down is rolled back, and a rollback that breaks the backups says so."""
+    """Wrong settings change nothing, a failed scale-down is rolled back, and backups survive a rollback past authentication."""
     release = Release(namespace)
     release.install(*BACKUPS)
     old = namespace.uids()
@@ -164,29 +213,41 @@ def rollbacks(namespace):
     namespace.kubectl("create", "secret", "generic", "root", "--from-literal=password=secret")
     auth = ("auth.rootSecretName=root", "auth.requireLogin=false")
     release.upgrade(*auth)
-    assert "every backup will fail" in fails(release.rollback)
-    fails(release.test)
     release.rollback()
+    release.test()
     release.back_up("again")
 
 
 def previous_release(namespace):
-    """The previous release takes the new chart and image, which do not repeat a restore whose values are still set."""
+    """The previous release, with authentication, is upgraded and then closed. A restore whose values are still set is not repeated."""
     archive = namespace.run("git", "archive", PREVIOUS_COMMIT, CHART)
     namespace.run("tar", "-x", "-C", namespace.directory, stdin=archive)
     release = Release(namespace, namespace.directory / CHART)
-    release.install(*BACKUPS)
+    namespace.kubectl("create", "secret", "generic", "root", "--from-literal=password=secret")
+    release.install(*BACKUPS, "auth.rootSecretName=root")
     release.upgrade("restore.id=a", f"restore.file={release.back_up('first')}", f"minReadySeconds={MIN_READY_S}")
     release.chart = CHART
-    with Workload(namespace) as load:
+    with Workload(namespace, Access(password="secret")) as load:
         with load.no_failed_call():
             old = namespace.pods
-            release.upgrade()
+            steps = ("openPeerPort=true", "openClientPort=true", "settings.require_permissions=false")
+            for incomplete in ((), *itertools.combinations(steps, 2)):
+                assert "To upgrade from 0.9.0" in fails(lambda values=incomplete: release.upgrade(*values))
+            assert namespace.pods == old, "a refused upgrade touched a pod"
+            release.upgrade(*steps)
             namespace.wait_ready(3, replaced=old.values())
             release.test()
             release.back_up("second")
         for claim in namespace.get("pvc")["items"]:
             assert claim["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
+
+        closed = ("openPeerPort=false", "openClientPort=false")
+        full_stop = fails(lambda: release.upgrade(*closed)).split("`")[1]
+        namespace.run(*full_stop.split())
+        release.upgrade(*closed)
+        namespace.wait_ready(3)
+        namespace.wait_for_dns()
+        assert_closed(namespace)
         namespace.lose_volumes("quorate-0")
         namespace.wait_ready(3)
 
@@ -242,6 +303,7 @@ SCENARIOS = [
     tls_auth,
     previous_release,
     rollbacks,
+    secret_rotation,
     update,
     lost_quorum,
     three_of_five_lost,

@@ -6,6 +6,7 @@ import os
 from cluster import (
     MIN_READY_S,
     best_survivor,
+    create_secrets,
     lose_quorum,
     members,
     quorate,
@@ -14,6 +15,8 @@ from cluster import (
 from namespace import ROOT
 from release import PREVIOUS_COMMIT, PREVIOUS_VERSION
 from workload import Workload
+
+from clients import Access
 
 
 def apply(namespace, root=ROOT, replicas=3, **variables):
@@ -38,7 +41,8 @@ def install_previous(namespace):
 
 def update_from_previous(namespace):
     old = namespace.pods
-    apply(namespace)
+    create_secrets(namespace)
+    apply(namespace, QUORATE_OPEN_PEER_PORT="true", QUORATE_OPEN_CLIENT_PORT="true")
     namespace.wait_ready(3, replaced=old.values())
     assert members(namespace) == voters(3)
     versions = {replica["status"]["version"] for replica in quorate(namespace, "status")["replicas"]}
@@ -48,14 +52,14 @@ def update_from_previous(namespace):
 def kustomize_update(namespace):
     """The kustomize files are applied over an installation of the previous release."""
     install_previous(namespace)
-    with Workload(namespace) as load, load.no_failed_call():
+    with Workload(namespace, Access()) as load, load.no_failed_call():
         update_from_previous(namespace)
 
 
 def kustomize_update_scaled(namespace):
     """The same after `kubectl scale`, so that the apply also takes two of five voters away."""
     install_previous(namespace)
-    with Workload(namespace) as load:
+    with Workload(namespace, Access()) as load:
         namespace.kubectl("scale", "statefulset", "quorate", "--replicas=5")
         namespace.wait_ready(5)
         with load.no_failed_call():
@@ -64,6 +68,7 @@ def kustomize_update_scaled(namespace):
 
 def kustomize_three_of_five_lost(namespace):
     """Unlike the chart, these files leave the group size at three, so only the replicas' own check prevents a second cluster."""
+    create_secrets(namespace)
     apply(namespace)
     namespace.wait_ready(3)
     with Workload(namespace) as load:

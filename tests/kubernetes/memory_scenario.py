@@ -87,7 +87,7 @@ def assert_no_kill(namespace):
 
 def memory(namespace):
     """In each cycle of rounds, one pod stops with a full state, and later installs a full snapshot beside it."""
-    Release(namespace).install("resources.limits.memory=512Mi", "resources.requests.cpu=500m", "settings.profile=region")
+    Release(namespace).install("resources.limits.memory=512Mi", "resources.requests.cpu=500m", "settings.profile=region", "openClientPort=true")
     churn, backups, catch_ups = Churn(namespace), [], 0
     end = time.monotonic() + int(os.environ.get("QUORATE_MEMORY_SECONDS", "900"))
     try:

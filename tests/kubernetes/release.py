@@ -35,7 +35,8 @@ class Release:
 
     def apply(self, *settings):
         """Applies the rendered chart, as Argo CD does."""
-        command = self._helm("template", self.chart, self._values(), settings=("reconciler.continuous=true", *settings))
+        settings = ("reconciler.continuous=true", "secret.existingName=quorate-secret", *settings)
+        command = self._helm("template", self.chart, self._values(), settings=settings)
         self.namespace.kubectl("apply", "-f", "-", stdin=self.namespace.run(*command))
 
     def rollback(self, *revision):

@@ -4,7 +4,7 @@ import json
 import subprocess
 import time
 
-from cluster import MIN_READY_S, cluster_id, fails, members, voters
+from cluster import MIN_READY_S, cluster_id, create_secrets, fails, members, voters
 from namespace import FINALIZER
 from release import BACKUPS, Release
 from workload import Workload
@@ -103,7 +103,7 @@ def cancelled_restore(namespace):
     """A restore loses its Job while the first pod restarts, twice. The rollback names that pod and two ways out."""
     release = Release(namespace)
     release.install(*BACKUPS)
-    etcdctl = Etcdctl([f"quorate.{namespace.name}.svc:2379"], Access())
+    etcdctl = Etcdctl([f"quorate.{namespace.name}.svc:2379"], Access.built_in(namespace))
     etcdctl.put("before-backup")
     file = f"restore.file={release.back_up('first')}"
     etcdctl.put("after-backup")
@@ -150,7 +150,9 @@ def continuous_restore(namespace):
     """With `helm template`, a restore fails, another succeeds, and authentication is on although the backup has it off."""
     release = Release(namespace)
     namespace.kubectl("create", "secret", "generic", "root", "--from-literal=password=secret")
-    anonymous, root = (Etcdctl(namespace.pod_addresses(), access) for access in (Access(), Access(password="secret")))
+    create_secrets(namespace)
+    # Its login works only while authentication is on.
+    root = Etcdctl(namespace.pod_addresses(), Access(password="secret"))
 
     def wait_for_log(text):
         logs = ("logs", "deployment/quorate-reconciler", "--tail=1")
@@ -160,9 +162,10 @@ def continuous_restore(namespace):
     wait_for_log("every pod is a ready")
     assert b"quorate-test" not in namespace.kubectl("get", "pods")
     namespace.wait_for_dns()
-    anonymous.put("before-backup")
+    operator = Etcdctl(namespace.pod_addresses(), Access.built_in(namespace))
+    operator.put("before-backup")
     file, first = release.back_up("first"), cluster_id(namespace)
-    anonymous.put("after-backup")
+    operator.put("after-backup")
 
     values = (*BACKUPS, "auth.rootSecretName=root")
     release.apply(*values, "restore.id=a", "restore.file=missing.snap")
@@ -176,7 +179,7 @@ def continuous_restore(namespace):
     wait_for_log("every pod is a ready")
     namespace.wait_for_dns()
     assert "kvs" in root.call("get", "before-backup") and "kvs" not in root.call("get", "after-backup")
-    assert "user name is empty" in fails(lambda: anonymous.put("anonymous"), CallFailed)
+    assert root.call("auth", "status")["enabled"]
 
 
 def etcd_snapshot(namespace):

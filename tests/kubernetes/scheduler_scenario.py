@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from cluster import fails, leader
+from cluster import fails, leader, worker_login
 from namespace import ROOT, Namespace
 from release import BACKUPS, Release
 from workers_scenario import roll_out_workers
@@ -96,7 +96,7 @@ def scenario(namespace, binary):
     release.test()
     release.back_up("backup")
 
-    scheduler = ["env", f"QUORATE_SEEDS={','.join(namespace.pod_addresses())}", binary]
+    scheduler = ["env", f"QUORATE_SEEDS={','.join(namespace.pod_addresses())}", f"QUORATE_USER={worker_login(namespace)}", binary]
     output = namespace.directory / "worker.txt"
     with output.open("wb") as file:
         worker = namespace.start(*scheduler, "worker", "worker-1", stdout=file)

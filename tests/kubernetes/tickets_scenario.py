@@ -70,9 +70,6 @@ def install(namespace: Namespace, release: Release) -> None:
     """Installs the chart with the values that the manual shows."""
     values = namespace.directory / "values.yaml"
     values.write_text((ROOT / "docs/build/http-service.md").read_text().split("```yaml")[1].split("```")[0])
-    password = namespace.directory / "root.password"
-    password.write_text(os.urandom(8).hex())
-    namespace.kubectl("create", "secret", "generic", "tickets-root", f"--from-file=password={password}")
     release.install(*BACKUPS, flags=[f"--values={values}"])
 
 
@@ -98,7 +95,7 @@ def scenario(namespace: Namespace) -> None:
     # The chart's Jobs can use the client port, and a client without a login cannot.
     release.test()
     release.back_up("backup")
-    denial = fails(lambda: namespace.kubectl("exec", "quorate-0", "--", "quorate", "table", "list"))
+    denial = fails(lambda: namespace.kubectl("exec", "quorate-0", "--", "env", "-u", "QUORATE_SECRET_FILE", "quorate", "table", "list"))
     assert "log in" in denial or "login" in denial, denial
 
     buyers = Buyers(namespace.get("service", "quorate-program")["spec"]["clusterIP"])

@@ -38,11 +38,11 @@ class Sighting:
 
 
 class Workload:
-    """Writes for as long as it is entered, and checks all at the end. By default, etcdctl dials the pods' names."""
+    """Writes for as long as it is entered, and checks all at the end. By default it is the operator, and etcdctl dials the pods' names."""
 
     def __init__(self, namespace, access=None, etcdctl=None):
         self.namespace = namespace
-        self.access = access or Access()
+        self.access = access or Access.built_in(namespace)
         self.writes = []
         self._sightings = []
         # The start and end of each restore or recovery.

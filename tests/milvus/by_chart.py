@@ -90,7 +90,12 @@ def main(chart, kafka):
         presets = [f"--values=deploy/helm/quorate/values-{name}.yaml" for name in ("milvus", "dev")]
         # On a busy node, CPU time is shared in proportion to the requests.
         presets.append("--set=resources.requests.cpu=200m")
+        # Milvus 2.3.5 ignores the login that it gets.
+        presets.append("--set=openClientPort=true")
         run("helm", "install", "quorate", "deploy/helm/quorate", "-n", "coordinator", "--create-namespace", *presets, *WAIT)
+        login = run("kubectl", "-n", "coordinator", "exec", "quorate-0", "--", "quorate", "secret", "login", "operator")
+        username, password = login.strip().split(":")
+        run("kubectl", "create", "secret", "generic", "milvus-quorate", f"--from-literal={username=!s}", f"--from-literal={password=!s}")
         values = "--values=deploy/milvus/values.yaml,deploy/milvus/values-proxy.yaml,tests/milvus/values.yaml"
         run("helm", "install", "milvus", chart, values, f"--set=externalKafka.brokerList={kafka}", *WAIT)
         user = User(get("service", "milvus")["spec"]["clusterIP"])

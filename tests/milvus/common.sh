@@ -21,7 +21,7 @@ fi
 if [[ ! -f $MILVUS_TESTS/debian.tar ]]; then
     # The host's release, for the same C library.
     root=$(mktemp -d)
-    unshare --mount debootstrap --variant=minbase --include=curl,libaio1,libgomp1,libjemalloc2,tini \
+    unshare --mount debootstrap --variant=minbase --include=curl,libaio1,libgomp1,libjemalloc2,openssl,tini \
         "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$root/debian" >/dev/null
     tar -cf "$root/debian.tar" -C "$root/debian" --exclude='./var/cache/apt/*' --exclude='./var/lib/apt/*' --exclude='./dev/*' .
     mv "$root/debian.tar" "$MILVUS_TESTS"

@@ -79,6 +79,19 @@ stopDelaySeconds: 15
 # The time from SIGTERM to SIGKILL; the chart adds stopDelaySeconds. A graceful stop can take 25 seconds plus settings.drain_ms.
 terminationGracePeriodSeconds: 60
 
+# The replicas admit each other by the cluster's secret, and the clients' logins derive from it. Helm creates the Secret
+# NAME-secret, and NAME-worker with the workers' username and password. Both stay after an uninstall.
+secret:
+  # A Secret of yours, with the key `secret`, in place of both. Argo CD and `helm template` need one: see deploy/kubernetes/secrets.
+  existingName: ""
+  # Three upgrades replace the chart's secret: with add, with switch, and with this value empty again.
+  rotation: ""
+
+# Anyone who reaches ports 2380 and 2382 can act as a replica, unless TLS is on. A change needs a full stop.
+openPeerPort: false
+# Anyone who reaches port 2379 has all rights, unless authentication is on.
+openClientPort: false
+
 # Set secretName or certManager.issuerRef to turn TLS on.
 tls:
   # A Secret with tls.crt, tls.key and ca.crt.
@@ -93,7 +106,7 @@ auth:
   # A Secret with root's password. The chart creates the user and enables authentication; it never disables it.
   rootSecretName: ""
   rootSecretKey: password
-  # Require a login for the coordinator API too.
+  # Authentication covers the coordinator API too.
   requireLogin: true
 
 # Serve only what workers need on port 2379, and everything on port 2381, which only the chart's own pods and those of

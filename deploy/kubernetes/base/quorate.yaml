@@ -1,6 +1,5 @@
 # Generated from the Helm chart by deploy/helm/generate; do not edit.
 ---
-# Without TLS, only this policy decides who may act as a replica.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -252,12 +251,21 @@ spec:
               value: quorate-peers.$(NAMESPACE).svc
             - name: QUORATE_SEEDS
               value: quorate-0.$(QUORATE_PEERS_DNS),quorate-1.$(QUORATE_PEERS_DNS),quorate-2.$(QUORATE_PEERS_DNS),quorate-3.$(QUORATE_PEERS_DNS),quorate-4.$(QUORATE_PEERS_DNS)
+            - name: QUORATE_SECRET_FILE
+              value: /etc/quorate/cluster-secret/secret
           resources:
             limits:
               memory: 256Mi
             requests:
               cpu: 100m
               memory: 32Mi
+          volumeMounts:
+            - {name: cluster-secret, mountPath: /etc/quorate/cluster-secret, readOnly: true}
+      volumes:
+        - name: cluster-secret
+          secret:
+            secretName: "quorate-secret"
+            optional: false
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -346,6 +354,9 @@ spec:
             # How many pods form the cluster. Later ones join it.
             - name: QUORATE_GROUP_SIZE
               value: "3"
+            # Commands that are run in the pod log in with it too.
+            - name: QUORATE_SECRET_FILE
+              value: /etc/quorate/cluster-secret/secret
             - name: QUORATE_LOG_FORMAT
               value: "json"
             - name: QUORATE_PROFILE
@@ -386,6 +397,11 @@ spec:
               memory: 1Gi
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
+            - {name: cluster-secret, mountPath: /etc/quorate/cluster-secret, readOnly: true}
+      volumes:
+        - name: cluster-secret
+          secret:
+            secretName: "quorate-secret"
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -94,6 +94,9 @@ recover-{{ list (toJson .Values.recover.id | trimAll "\"") .Values.recover.from 
 {{- $_ := set $variables "QUORATE_LEADER_PRIORITY" (join "," $priorities) }}
 {{- end }}
 {{- if hasKey $variables "QUORATE_OPERATOR_ADDRESS" }}{{ fail "settings.operator_address is set by the chart; use operatorPort" }}{{ end }}
+{{- range $setting, $value := dict "open_peer_port" "openPeerPort" "open_client_port" "openClientPort" }}
+{{- if hasKey $variables (print "QUORATE_" (upper $setting)) }}{{ fail (printf "settings.%s is set by the chart; use %s" $setting $value) }}{{ end }}
+{{- end }}
 {{- if .Values.operatorPort }}{{ $_ := set $variables "QUORATE_OPERATOR_ADDRESS" ":2381" }}{{ end }}
 {{- toJson $variables }}
 {{- end }}

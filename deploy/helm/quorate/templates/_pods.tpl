@@ -72,6 +72,7 @@ The spec of a pod that runs one command against the cluster. Takes `root` (the c
   claim            a claim to mount at /backup
   readOnly         it only reads that claim
   optionalSecrets  it starts although a Secret does not exist yet
+  withoutSecret    the cluster's secret does not exist yet
 */}}
 {{- define "quorate.commandPod" -}}
 {{- $root := .root }}
@@ -94,6 +95,10 @@ containers:
       {{- include "quorate.namespaceEnv" $root | nindent 6 }}
       - name: QUORATE_SEEDS
         value: {{ range until 5 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.$(QUORATE_PEERS_DNS){{ $port }}{{ end }}
+      {{- if not .withoutSecret }}
+      - name: QUORATE_SECRET_FILE
+        value: /etc/quorate/cluster-secret/secret
+      {{- end }}
       {{- if $tls }}
       - name: QUORATE_TLS_CA
         value: /etc/quorate/tls/ca.crt
@@ -116,8 +121,8 @@ containers:
       {{- end }}
     resources:
       {{- toYaml .resources | nindent 6 }}
-    {{- if or $tls $auth.rootSecretName .claim }}
     volumeMounts:
+      - {name: cluster-secret, mountPath: /etc/quorate/cluster-secret, readOnly: true}
       {{- if $tls }}
       - {name: tls, mountPath: /etc/quorate/tls, readOnly: true}
       {{- end }}
@@ -131,6 +136,10 @@ containers:
       - {name: backup, mountPath: /backup{{ if .readOnly }}, readOnly: true{{ end }}}
       {{- end }}
 volumes:
+  - name: cluster-secret
+    secret:
+      secretName: {{ include "quorate.secretName" $root | quote }}
+      optional: {{ $optional }}
   {{- if $tls }}
   - name: tls
     secret:
@@ -159,5 +168,4 @@ volumes:
       readOnly: true
       {{- end }}
   {{- end }}
-    {{- end }}
 {{- end }}

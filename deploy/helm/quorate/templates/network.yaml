@@ -40,7 +40,6 @@
     {{- end }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled -}}
-# Without TLS, only this policy decides who may act as a replica.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -38,6 +38,7 @@ spec:
 {{- $preflight := list "kubernetes" "preflight" (print "--statefulset=" $name) (print "--replicas=" .Values.replicas) }}
 {{- $recovery := empty .Values.recover.id | ternary list (list (print "--recovery=" $rebuild)) }}
 {{- $before := merge (dict "hook" "pre-upgrade" "args" (concat $preflight $start $recovery) "optionalSecrets" true) $startPod }}
+{{- $_ := set $before "withoutSecret" (lookup "v1" "Secret" .Release.Namespace (include "quorate.secretName" .) | empty | and (include "quorate.seesCluster" .)) }}
 {{- $after := merge (dict "hook" "post-install,post-upgrade" "args" (concat $reconcile $start)) $startPod }}
 {{- $rollback := empty $rebuild | ternary list (list "--rollback") }}
 {{- $beforeRollback := merge (dict "hook" "pre-rollback" "args" (concat $preflight $rollback) "optionalSecrets" true) $pod }}

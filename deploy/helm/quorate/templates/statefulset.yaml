@@ -6,6 +6,7 @@
 {{- if $tls }}{{ $args = concat $args (list "--tls-cert=/etc/quorate/tls/tls.crt" "--tls-key=/etc/quorate/tls/tls.key") }}{{ end }}
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9091" "prometheus.io/path" "/metrics" }}
 {{- $annotations = mergeOverwrite $annotations .Values.podAnnotations }}
+{{- with include "quorate.fingerprints" . }}{{ $_ := set $annotations "quorate/secrets" . }}{{ end }}
 {{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild-name" (include "quorate.rebuildName" .) }}{{ end }}
 {{- if .Values.recover.id }}{{ $_ := set $annotations "quorate/survivor" .Values.recover.from }}{{ end -}}
 apiVersion: apps/v1
@@ -114,6 +115,17 @@ spec:
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: group-size}
               {{- end }}
+            # Commands that are run in the pod log in with it too.
+            - name: QUORATE_SECRET_FILE
+              value: /etc/quorate/cluster-secret/secret
+            {{- if .Values.openPeerPort }}
+            - name: QUORATE_OPEN_PEER_PORT
+              value: "true"
+            {{- end }}
+            {{- if .Values.openClientPort }}
+            - name: QUORATE_OPEN_CLIENT_PORT
+              value: "true"
+            {{- end }}
             {{- if .Values.recover.id }}
             # The emptied pods must join the survivor, even if they cannot reach it yet.
             - name: QUORATE_JOIN
@@ -139,9 +151,9 @@ spec:
             - name: QUORATE_TLS_KEY
               value: /etc/quorate/client-tls/tls.key
             {{- end }}
-            {{- if and .Values.auth.rootSecretName .Values.auth.requireLogin }}
+            {{- if or .Values.auth.rootSecretName (not .Values.auth.requireLogin) }}
             - name: QUORATE_REQUIRE_LOGIN
-              value: "true"
+              value: {{ .Values.auth.requireLogin | default false | quote }}
             {{- end }}
             {{- range $variable, $value := include "quorate.settings" . | fromJson }}
             - name: {{ $variable }}
@@ -194,6 +206,7 @@ spec:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
+            - {name: cluster-secret, mountPath: /etc/quorate/cluster-secret, readOnly: true}
             {{- if $tls }}
             - {name: tls, mountPath: /etc/quorate/tls, readOnly: true}
             {{- end }}
@@ -203,8 +216,10 @@ spec:
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or $tls .Values.restore.id .Values.extraVolumes }}
       volumes:
+        - name: cluster-secret
+          secret:
+            secretName: {{ include "quorate.secretName" . | quote }}
         {{- if $tls }}
         - name: tls
           secret:
@@ -224,7 +239,6 @@ spec:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

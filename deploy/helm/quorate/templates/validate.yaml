@@ -44,7 +44,7 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- if and .Values.tls.clientSecretName (not (include "quorate.tlsSecret" .)) }}
 {{- fail "tls.clientSecretName needs tls.secretName or tls.certManager.issuerRef" }}
 {{- end }}
-{{- $ownSettings := "^(name|replicas|peers_dns|group_size|join|data_dir|http|require_login|tls_.*)$" }}
+{{- $ownSettings := "^(name|replicas|peers_dns|group_size|join|data_dir|http|require_login|secret|secret_file|open_(peer|client)_port|tls_.*)$" }}
 {{- $settings := include "quorate.settings" . | fromJson }}
 {{- range $variable, $_ := $settings }}
 {{- $key := trimPrefix "QUORATE_" $variable | lower }}
@@ -63,7 +63,7 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- end }}
 {{- $volumes := list }}
 {{- range .Values.extraVolumes }}
-{{- if has .name (concat $volumes (list "data" "tls" "client-tls" "backup")) }}
+{{- if has .name (concat $volumes (list "data" "cluster-secret" "tls" "client-tls" "backup")) }}
 {{- fail (printf "extraVolumes: the name %s is taken" .name) }}
 {{- end }}
 {{- $volumes = append $volumes .name }}
@@ -72,7 +72,7 @@ the value that an earlier request has left behind may stay. The chart of 0.2.0 d
 {{- if not (has .name $volumes) }}
 {{- fail (printf "extraVolumeMounts: %s is not in extraVolumes" .name) }}
 {{- end }}
-{{- if regexMatch "^(/var/lib/quorate|/etc/quorate/(client-)?tls)(/|$)" (clean .mountPath) }}
+{{- if regexMatch "^(/var/lib/quorate|/etc/quorate/(cluster-secret|tls|client-tls))(/|$)" (clean .mountPath) }}
 {{- fail (printf "extraVolumeMounts: %s would hide the replica's own files" .mountPath) }}
 {{- end }}
 {{- end }}
