@@ -1,5 +1,6 @@
 """Starts clusters of Quorate or etcd for the Python tests and benchmarks. See ../README.md."""
 
+import ipaddress
 import json
 import os
 import random
@@ -20,6 +21,8 @@ HOST = "127.0.0.1"
 TIMEOUT_SECONDS = 180
 # Both stores read settings from these variables.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("QUORATE_", "ETCD"))}
+# Variables and not flags, because an earlier release ignores them.
+OPEN_PORTS = ("env", "QUORATE_OPEN_PEER_PORT=true", "QUORATE_OPEN_CLIENT_PORT=true")
 # Below the ephemeral range, so that no outgoing connection takes a port while its server restarts.
 _UNUSED_PORTS = random.sample(range(10_000, 30_000), 20_000)
 
@@ -94,6 +97,7 @@ class Cluster:
     """`server` is `[quorate, "serve"]`, `[quorate, "etcd"]` or `[etcd]`, with any flags after it.
 
     A setting such as `data_dir="a"` adds or replaces that flag, and `data_dir=None` leaves it out.
+    `quorate serve` on a host beyond loopback opens its ports.
     The end of a `with` block kills every process, and adds the end of each log to an exception.
     """
 
@@ -127,9 +131,12 @@ class Cluster:
 
     def command(self, name: str, /, **settings: object) -> Command:
         member = self.members[name]
+        wrapper = member.wrapper
         flags: dict[str, object] = {"name": name, "data_dir": self.directory / name}
         if "serve" in self.server:
             flags |= {"replicas": self.replicas(), "bind": member.host, "http": "off"}
+            if not ipaddress.ip_address(member.host).is_loopback:
+                wrapper = [*wrapper, *OPEN_PORTS]
         else:
             flags |= {
                 "initial_cluster": self.initial_cluster(),
@@ -139,7 +146,7 @@ class Cluster:
                 "initial_advertise_peer_urls": member.peer_url,
             }
         flags |= self.settings | settings
-        return [*member.wrapper, *self.server, *(f"--{key.replace('_', '-')}={value}" for key, value in flags.items() if value is not None)]
+        return [*wrapper, *self.server, *(f"--{key.replace('_', '-')}={value}" for key, value in flags.items() if value is not None)]
 
     def start(self, *names: str, **settings: object) -> None:
         for name in names:

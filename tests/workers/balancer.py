@@ -18,7 +18,8 @@ BALANCING = {"roundrobin": "", "leastconn": "least_conn;", "source": "hash $remo
 
 def behind_wall(directory, *command):
     """For this command, `localhost` leads nowhere. The replicas must advertise that name."""
-    (directory / "hosts").write_text("127.0.0.3 localhost\n")
+    # The kernel rejects a connection to loopback's broadcast address, also if the replicas listen on all interfaces.
+    (directory / "hosts").write_text("127.255.255.255 localhost\n")
     return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', directory / "hosts", *command]
 
 

@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
+import hashlib
+import secrets
 import threading
 
 import grpc
 import launcher
 from quorate.v1.cluster_pb2 import WatchTopologyRequest
 from quorate.v1.cluster_pb2_grpc import ClusterStub
-from quorate_worker import LeaderChannel
+from quorate_worker import LeaderChannel, Login
 
 HOST, ENVIRONMENT = launcher.HOST, launcher.ENVIRONMENT
 WAIT_SECONDS = 60
@@ -28,8 +30,18 @@ def block_on(start):
 
 
 class Cluster(launcher.Cluster):
-    def __init__(self, program, directory, names="abc", flags=(), advertised=HOST, **client):
+    def __init__(self, program, directory, names="abc", flags=(), advertised=HOST, closed=False, **client):
+        """A `closed` cluster has a secret and listens on all interfaces, and its channel is the operator's."""
         super().__init__([program, "serve", *flags], launcher.on_loopback(names, advertised), directory)
+        # USER:PASSWORD of `worker` and of `operator`.
+        self.logins = {}
+        if closed:
+            secret = secrets.token_hex(32)
+            (directory / "secret").write_text(secret)
+            self.settings |= {"bind": "0.0.0.0", "secret_file": directory / "secret"}
+            for login in ("worker", "operator"):
+                self.logins[login] = f"quorate-{login}:{hashlib.sha256(f'quorate-{login}:{secret}'.encode()).hexdigest()}"
+            client["login"] = Login(*self.logins["operator"].split(":"))
         self.addresses = {name: member.address for name, member in self.members.items()}
         self.channel = block_on(lambda: LeaderChannel(self.seeds, **client).__aenter__())
 
@@ -42,6 +54,10 @@ class Cluster(launcher.Cluster):
         block_on(self.channel.close)
 
     kill = launcher.Cluster.stop
+
+    def reconnect(self, **client):
+        block_on(self.channel.close)
+        self.channel = block_on(lambda: LeaderChannel(self.seeds, **client).__aenter__())
 
     def wait_until_whole(self):
         """Waits until every replica knows a leader, so that the next fault leaves a majority."""

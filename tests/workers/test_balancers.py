@@ -33,6 +33,8 @@ class Clients(contextlib.ExitStack):
     def __init__(self, built, cluster, variables):
         super().__init__()
         self.built, self.cluster, self.variables, self.pools = built, cluster, variables, []
+        if cluster.logins:
+            self.variables = variables | {"QUORATE_USER": cluster.logins["worker"]}
 
     def start_workers(self, **variables):
         for program in ([self.built("rust-worker")], [sys.executable, HERE / "worker.py"], [self.built("go-worker")]):
@@ -86,7 +88,7 @@ def test_reloads_restarts_and_a_kill_lose_nothing(built, tmp_path, file, securit
         return sorted(job for name in names for job in re.findall(r"job-\w+-\d+$", cluster.log(name), re.MULTILINE))
 
     with (
-        Cluster(built("scheduler"), tmp_path, advertised="localhost") as cluster,
+        Cluster(built("scheduler"), tmp_path, advertised="localhost", closed=True) as cluster,
         Balancer(cluster, file, balancing, security == "tls") as balancer,
         Clients(built, cluster, balancer.variables) as clients,
     ):
@@ -117,7 +119,9 @@ def test_reloads_restarts_and_a_kill_lose_nothing(built, tmp_path, file, securit
         assert [submitter.wait(WAIT_SECONDS) for submitter in submitters] == [0, 0]
         wait_for(lambda: set(jobs("rust", "python", "go")) >= set(jobs("from-python", "from-rust")))
         clients.check_workers()
-        status = json.loads(clients.run(built("quorate"), "status", "--output=json"))
+        with pytest.raises(subprocess.CalledProcessError):
+            clients.run("env", "-u", "QUORATE_USER", built("quorate"), "pool", "list")
+        status = json.loads(clients.run(built("quorate"), "status", "--output=json", f"--user={cluster.logins['operator']}"))
         assert sorted(replica["status"]["role"] for replica in status["replicas"]) == ["follower", "follower", "leader"]
         assert jobs("rust", "python", "go") == jobs("from-python", "from-rust")
         assert clients.role_starts() == 1
@@ -126,7 +130,7 @@ def test_reloads_restarts_and_a_kill_lose_nothing(built, tmp_path, file, securit
 @pytest.mark.parametrize("file", ["haproxy-tcp.cfg", "haproxy-http2.cfg"])
 def test_the_loss_of_one_of_two_proxies_and_a_restart_of_the_other_end_no_session(built, tmp_path, file):
     with (
-        Cluster(built("quorate"), tmp_path, advertised="localhost") as cluster,
+        Cluster(built("quorate"), tmp_path, advertised="localhost", closed=True) as cluster,
         Balancer(cluster, file) as one,
         Balancer(cluster, "nginx-tcp.conf") as other,
         Clients(built, cluster, one.variables) as clients,
@@ -145,7 +149,7 @@ def test_the_loss_of_one_of_two_proxies_and_a_restart_of_the_other_end_no_sessio
 
 def test_workers_leave_a_frozen_replica(built, tmp_path):
     with (
-        Cluster(built("quorate"), tmp_path, advertised="localhost") as cluster,
+        Cluster(built("quorate"), tmp_path, advertised="localhost", closed=True) as cluster,
         Balancer(cluster, "haproxy-tcp.cfg") as balancer,
         Clients(built, cluster, balancer.variables) as clients,
     ):
@@ -165,12 +169,13 @@ def test_a_forwarded_call_has_the_rights_of_its_clients_certificate(built, tmp_p
     (ca, ca_key), (cert, key) = new_certificate(tmp_path, "root"), new_certificate(tmp_path, "ann")
     (tmp_path / "clients.crt").write_text(Path(ca).read_text() + Path(cert).read_text())
     flags = ["--tls-cert", ca, "--tls-key", ca_key, "--tls-ca", ca, "--tls-client-ca", tmp_path / "clients.crt"]
-    flags += ["--auth-client-cert-user=true", "--require-login=true"]
+    flags += ["--auth-client-cert-user=true"]
     root, ann = Tls(ca, ca, ca_key), Tls(ca, cert, key)
     with Cluster(built("quorate"), tmp_path, flags=flags, advertised="localhost", tls=root) as cluster:
         leader = cluster.leader()
         etcdctl = [Path(os.environ["QUORATE_ETCD_BIN"], "etcdctl"), "--cacert", ca, "--cert", ca, "--key", ca_key]
-        for command in ("user add root:secret", "user grant-role root root", "user add ann:word", "auth enable"):
+        grants = ("role add workers", "role grant-permission workers read --prefix /quorate/pools/", "user grant-role ann workers")
+        for command in ("user add root:secret", "user grant-role root root", "user add ann:word", *grants, "auth enable"):
             subprocess.run([*etcdctl, f"--endpoints=https://{cluster.addresses[leader]}", *command.split()], check=True, env=ENVIRONMENT)
 
         def code(tls, name, method):

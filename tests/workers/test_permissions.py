@@ -1,7 +1,6 @@
-"""Routers in a cluster with `require_permissions`. test_rights.py has the workers."""
+"""Routers in a cluster with authentication. test_rights.py has the workers."""
 
 import os
-import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -26,13 +25,6 @@ def grant(pool: Pool) -> None:
     etcdctl(pool.cluster, f"role grant-permission workers read /quorate/pools/{pool.name}", "--user=root:secret")
 
 
-def require_permissions(cluster: Cluster) -> None:
-    for name in cluster.members:
-        cluster.stop(name, by=signal.SIGTERM)
-        cluster.start(name, require_permissions="true")
-        cluster.wait_until_whole()
-
-
 @pytest.fixture
 def cluster(built: Callable[[str], str], tmp_path: Path) -> Iterator[Cluster]:
     with Cluster(built("quorate"), tmp_path, login=Login("root", "secret")) as cluster:
@@ -46,7 +38,6 @@ def cluster(built: Callable[[str], str], tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.mark.parametrize("program", ["python", "go"], indirect=True)
 def test_a_router_needs_the_permission(pool: Pool, cluster: Cluster, program: list[str], capfd: pytest.CaptureFixture[str]) -> None:
-    require_permissions(cluster)
     with router(pool, program, **LOGIN) as owner:
         assert not owner("a")
     assert f"read /quorate/pools/{pool.name}" in capfd.readouterr().err

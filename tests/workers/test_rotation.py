@@ -1,4 +1,4 @@
-"""All five kinds of client outlive their CAs, certificates, password and seeds. `tests/full rotation` runs this."""
+"""All five kinds of client outlive their CAs, certificates, password, secret and seeds. `tests/full rotation` runs this."""
 
 import contextlib
 import os
@@ -8,8 +8,11 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Event
+from typing import Any
 
 import launcher
 import pytest
@@ -45,6 +48,19 @@ def create_certificates(directory: Path) -> None:
     subprocess.run(["bash", "-ec", script], cwd=directory, check=True, capture_output=True)
 
 
+def worker_programs(built: Built) -> dict[str, list[str | Path]]:
+    return {"rust": [built("rust-worker")], "python": [sys.executable, HERE / "worker.py"], "go": [built("go-worker")]}
+
+
+def shell(built: Built, script: str, directory: Path, variables: Mapping[str, Any]) -> str:
+    environment = ENVIRONMENT | {
+        "PATH": f"{Path(built('quorate')).parent}:{os.environ['QUORATE_ETCD_BIN']}:{os.environ['PATH']}",
+        "ETCDCTL_DIAL_TIMEOUT": f"{WAIT_SECONDS}s",
+        "ETCDCTL_COMMAND_TIMEOUT": f"{WAIT_SECONDS}s",
+    }
+    return subprocess.check_output(["bash", "-ec", script], cwd=directory, env=environment | dict(variables), text=True)
+
+
 def role_starts(cluster: Cluster) -> int:
     return cluster.log("role").splitlines().count("HOLDS")
 
@@ -61,34 +77,32 @@ class Site(contextlib.ExitStack):
         ca, cert, key = (self.files / name for name in ("replica-ca.crt", "client.crt", "client.key"))
         self.tls = {"QUORATE_TLS_CA": ca, "QUORATE_TLS_CERT": cert, "QUORATE_TLS_KEY": key}
         self.etcdctl_tls = {"ETCDCTL_CACERT": ca, "ETCDCTL_CERT": cert, "ETCDCTL_KEY": key}
-        flags = ["--tls-ca", ca, "--tls-client-ca", self.files / "client-ca.crt", "--require-login=true"]
+        flags = ["--tls-ca", ca, "--tls-client-ca", self.files / "client-ca.crt"]
         self.cluster = Cluster(built("quorate"), directory, flags=flags, tls=Tls(ca, cert, key), login=Login("root", "secret"))
         self.push(self.cluster)
         self.proxy = f"{HOST}:{launcher.free_port()}"
 
     def shell(self, script: str, **variables: object) -> str:
         """Runs commands as the operator."""
-        environment = ENVIRONMENT | self.tls | self.etcdctl_tls | {
-            "PATH": f"{Path(self.built('quorate')).parent}:{os.environ['QUORATE_ETCD_BIN']}:{os.environ['PATH']}",
+        environment = self.tls | self.etcdctl_tls | {
             "QUORATE_SEEDS": self.cluster.seeds,
             "QUORATE_USER": "root:secret",
             "ETCDCTL_ENDPOINTS": self.cluster.seeds,
-            "ETCDCTL_DIAL_TIMEOUT": f"{WAIT_SECONDS}s",
-            "ETCDCTL_COMMAND_TIMEOUT": f"{WAIT_SECONDS}s",
+            "ETCDCTL_USER": "root:secret",
             "ROOT_PASSWORD": "secret",
         }
-        return subprocess.check_output(["bash", "-ec", script], cwd=self.files, env=environment | variables, text=True)
+        return shell(self.built, script, self.files, environment | variables)
 
     def through_proxy(self, command: str) -> str:
         # An etcd client has a fixed password, so this user's never changes.
-        return self.shell(f"unset {' '.join(self.etcdctl_tls)}; etcdctl --user root:secret {command}", ETCDCTL_ENDPOINTS=self.proxy)
+        return self.shell(f"unset {' '.join(self.etcdctl_tls)}; etcdctl {command}", ETCDCTL_ENDPOINTS=self.proxy)
 
     def start_replicas(self, *names: str) -> None:
         for name in names:
             # All certificates name the same host, so d, e and f use those of a, b and c.
             own = self.files / "abc"["abcdef".index(name) % 3]
             has_changed = "d" in self.cluster.members
-            self.cluster.start(name, tls_cert=f"{own}.crt", tls_key=f"{own}.key", join="true" if has_changed else None)
+            self.cluster.start(name, tls_cert=f"{own}.crt", tls_key=f"{own}.key", join="true" if has_changed else None, bind="0.0.0.0")
 
     def wait_until_ready(self) -> None:
         curl = "curl -fs --noproxy '*' --cacert replica-ca.crt --cert client.crt --key client.key"
@@ -100,10 +114,10 @@ class Site(contextlib.ExitStack):
         self.start_replicas(*self.cluster.members)
         self.wait_until_ready()
         self.shell(manual("security.md", "Users and roles"), MILVUS_PASSWORD="first")
+        self.shell("etcdctl role grant-permission milvus read --prefix /quorate/")
         (self.files / "milvus.password").write_text("first")
         login = {"QUORATE_USER": "milvus", "QUORATE_PASSWORD_FILE": self.files / "milvus.password"}
-        programs = {"rust": [self.built("rust-worker")], "python": [sys.executable, HERE / "worker.py"], "go": [self.built("go-worker")]}
-        for language, program in programs.items():
+        for language, program in worker_programs(self.built).items():
             pool = self.pools[language] = self.enter_context(Pool(self.cluster, program))
             pool.start(language, ttl=SESSION_TTL, **self.tls, **login)
         variables = ENVIRONMENT | self.tls | {"QUORATE_SEEDS": self.cluster.seeds}
@@ -207,6 +221,63 @@ def test_no_client_exits_and_none_loses_anything_once_its_files_are_current(buil
         # A holder that the last kill had cut off would have stopped by now.
         time.sleep(ROLE_TTL)
         site.check_clients()
+
+
+def test_the_secret_is_replaced_while_workers_take_items(built: Built, tmp_path: Path) -> None:
+    def run(script: str) -> str:
+        return shell(built, script, tmp_path, {"QUORATE_SECRET_FILE": "quorate.secret", "QUORATE_SEEDS": cluster.seeds})
+
+    def operator() -> Login:
+        return Login(*run("quorate secret login operator").strip().split(":"))
+
+    def put_items() -> int:
+        """Each command logs in with the secret that the file has at that moment."""
+        count = 0
+        while not done.wait(0.2):
+            count += 1
+            for pool in pools.values():
+                run(f"quorate pool put {pool.name} {count} plain --deadline-ms={WAIT_SECONDS}s")
+        return count
+
+    def restart(name: str, by: signal.Signals) -> None:
+        cluster.stop(name, by=by)
+        cluster.start(name)
+        launcher.wait_for(name, lambda: cluster.fetch(name, "/readyz"), OSError)
+
+    cluster, done = Cluster(built("quorate"), tmp_path), Event()
+    cluster.settings |= {"bind": "0.0.0.0", "secret_file": tmp_path / "quorate.secret"}
+    run(manual("security.md", "Start a closed cluster").splitlines()[0])
+    with cluster, contextlib.ExitStack() as stack, ThreadPoolExecutor() as background:
+        cluster.wait_until_whole()
+        run(manual("security.md", "Connect clients").replace("10.0.0.1:2379", cluster.seeds))
+        cluster.reconnect(login=operator())
+        old_logins = run("quorate secret login worker; quorate secret login operator").split()
+        login = {"QUORATE_USER": "quorate-worker", "QUORATE_PASSWORD_FILE": tmp_path / "worker.password"}
+        pools = {language: stack.enter_context(Pool(cluster, program)) for language, program in worker_programs(built).items()}
+        for language, pool in pools.items():
+            pool.start(language, ttl=SESSION_TTL, **login)
+        cluster.spawn("role", [built("quorate"), *ROLE], env=ENVIRONMENT | login | {"QUORATE_SEEDS": cluster.seeds})
+        wait_for(lambda: role_starts(cluster))
+
+        putting = background.submit(put_items)
+        try:
+            for step in steps(manual("security.md", "Rotate the secret")):
+                run(step)
+                for name in cluster.members:
+                    restart(name, signal.SIGTERM)
+                cluster.reconnect(login=operator())
+                restart(cluster.leader(), signal.SIGKILL)
+            # A holder that could not log in again would have stopped by now.
+            time.sleep(ROLE_TTL)
+        finally:
+            done.set()
+        count = putting.result()
+        for language, pool in pools.items():
+            pool.settle(**{language: count})
+            assert [event.what for event in pool.events] == count * ["start"]
+        assert role_starts(cluster) == 1 and "released the role" not in cluster.log("role")
+        for old in old_logins:
+            assert "wrong user name or password" in run(f"! quorate role list --user {old} 2>&1")
 
 
 def test_a_role_follows_its_seeds_to_a_restored_cluster(built: Built, tmp_path: Path) -> None:

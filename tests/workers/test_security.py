@@ -24,7 +24,7 @@ def cluster(built, tmp_path_factory):
     directory = tmp_path_factory.mktemp("cluster")
     (ca, ca_key), (cert, key) = new_certificate(directory, "replica"), new_certificate(directory, "client")
     flags = ["--tls-cert", ca, "--tls-key", ca_key, "--tls-ca", ca, "--tls-client-ca", cert]
-    flags += ["--require-login=true", f"--auth-token-ttl={TOKEN_TTL}"]
+    flags += ["--require-permissions=false", f"--auth-token-ttl={TOKEN_TTL}"]
     client = {"tls": Tls(ca, cert, key), "login": Login("root", "secret")}
     with Cluster(built("quorate"), directory, flags=flags, **client) as cluster:
         cluster.tls = {"QUORATE_TLS_CA": ca, "QUORATE_TLS_CERT": cert, "QUORATE_TLS_KEY": key}

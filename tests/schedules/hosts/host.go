@@ -92,7 +92,8 @@ func (h *Host) Start(arguments []string) (*exec.Cmd, error) {
 	}
 	defer cgroup.Close()
 	command := exec.Command(arguments[0], arguments[1:]...)
-	command.Env = []string{"PATH=" + os.Getenv("PATH")}
+	// The hosts' network is private, and their clients have no login.
+	command.Env = []string{"PATH=" + os.Getenv("PATH"), "QUORATE_OPEN_PEER_PORT=true", "QUORATE_OPEN_CLIENT_PORT=true"}
 	command.Stdout, command.Stderr = h.Log.writer, h.Log.writer
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	return command, h.inside(func() error {
