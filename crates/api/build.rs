@@ -7,8 +7,6 @@ use prost::Message;
 
 #[path = "build/method_lists.rs"]
 mod method_lists;
-#[path = "build/non_exhaustive.rs"]
-mod non_exhaustive;
 
 const SERVICES: &[&str] = &[
     "activity",
@@ -63,11 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         out.join("method_lists.rs"),
         method_lists::generate(&descriptors.file)?,
     )?;
-    let mut builder = tonic_prost_build::configure();
-    for name in non_exhaustive::select(&descriptors.file) {
-        builder = builder.type_attribute(name, "#[non_exhaustive]");
-    }
-    builder
+    tonic_prost_build::configure()
         .btree_map(".")
         .codec_path("crate::SmallBufferCodec")
         // Keys and values pass from requests to the state, and from there to responses, without being copied.

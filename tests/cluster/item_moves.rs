@@ -1,12 +1,11 @@
 //! Checks each row of the table "When items move" in docs/build/pools.md. All times are simulated.
-#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use quorate::{Coordinator, MemoryLatency};
+use quorate::{Coordinator, MemoryLatency, unstable};
 use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_api::v1::join_pool_request::Kind;
 use quorate_api::v1::paths_client::PathsClient;
@@ -71,7 +70,7 @@ impl Setup {
             .connect()
             .unwrap();
         client.pool("p").put("key", "", 1).await.unwrap();
-        let is_leader = |replica: &Coordinator| replica.replica().leadership().borrow().is_me;
+        let is_leader = |replica: &Coordinator| unstable::replica(replica).leadership().borrow().is_me;
         let mut setup = Self {
             leader: replicas.iter().position(is_leader).unwrap(),
             network,
@@ -302,7 +301,7 @@ async fn the_leader_is_paused_and_the_worker_gives_up_its_connection() {
 async fn the_worker_misses_a_change_of_leader_while_clients_hold_all_watchers() {
     let (mut setup, _owner) = Setup::new(3, Options::default()).await;
     let mut watchers = Vec::new();
-    for replica in setup.replicas.iter().map(Coordinator::replica) {
+    for replica in setup.replicas.iter().map(unstable::replica) {
         let from = replica.read_stale().unwrap().image.revision();
         watchers.extend(std::iter::from_fn(|| replica.watch(from).ok()));
     }

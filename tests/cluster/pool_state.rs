@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::stream;
-use quorate::backup::LoadedBackup;
+use quorate::unstable::backup::LoadedBackup;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_api::v1::pools_client::PoolsClient;
@@ -219,7 +219,6 @@ pub(crate) async fn assert_kept(recording: &str, cluster: &TestCluster, client: 
         .pool(POISON_POOL)
         .unwrap();
     let items = POISON_KEYS.map(|key| pool.work_state(pool.work_of(key).unwrap()).unwrap());
-    #[allow(deprecated)]
     let mut crashes_and_batches = items.map(|item| (item.strikes(), item.batch_max()));
     crashes_and_batches.sort_unstable();
     assert_eq!(crashes_and_batches[..3], [(1, None); 3]);

@@ -1,10 +1,9 @@
 //! Counts the round trips of a takeover, as ARCHITECTURE.md draws them. Times are simulated, and syncs are free.
-#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Coordinator, MemoryLatency};
+use quorate::{Coordinator, MemoryLatency, unstable};
 use quorate_api::etcdserverpb::PutRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_client::Client;
@@ -40,7 +39,7 @@ async fn takeover(uses_etcd_api: bool, lagging_offset: u8) -> f64 {
     let client = Client::builder(["a:2379"]).network(Arc::new(network.inner.clone()));
     let pool = client.connect().unwrap().pool("pool");
     sleep(Duration::from_secs(10)).await;
-    let is_leader = |replica: &Coordinator| replica.replica().leadership().borrow().is_me;
+    let is_leader = |replica: &Coordinator| unstable::replica(replica).leadership().borrow().is_me;
     let position = u8::try_from(replicas.iter().position(is_leader).unwrap()).unwrap();
     let (leader, lagging) = (position + 1, (position + lagging_offset) % 3 + 1);
     let mut etcd = KvClient::new(network.channel_to(&format!("127.0.1.{lagging}:2379")));

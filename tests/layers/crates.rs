@@ -219,7 +219,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
 ];
 
 /// The crates with a stable API. What they re-export is part of it.
-const STABLE_CRATES: &[&str] = &["quorate", "quorate-client", "quorate-testkit"];
+const STABLE_CRATES: &[&str] = &["quorate", "quorate-client"];
 /// Crates that the pure (deterministic, I/O-free) crates must not depend on, even indirectly.
 const BANNED_IN_PURE_CRATES: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
 const BANNED_IN_LIBRARY: &[&str] = &["crossterm"];

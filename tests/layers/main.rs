@@ -1,7 +1,8 @@
 //! Checks the layering: which crate may depend on which, and which module may import which, and which files a
-//! crate may read.
+//! crate may read. It also rejects deprecated items.
 
 mod crates;
+mod deprecations;
 mod features;
 mod imports;
 mod modules;

@@ -52,7 +52,7 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.expect("an entry").path()).collect()
 }
 
-fn rust_files(path: PathBuf) -> Vec<PathBuf> {
+pub(crate) fn rust_files(path: PathBuf) -> Vec<PathBuf> {
     if path.is_dir() {
         entries(&path).into_iter().flat_map(rust_files).collect()
     } else if path.is_file() && path.extension().is_some_and(|extension| extension == "rs") {

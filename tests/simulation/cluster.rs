@@ -6,7 +6,8 @@ use std::sync::atomic::AtomicI64;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use quorate::{ChangeReason, Coordinator, Fault, LeaderChange, MemoryDisk, MemoryStore, format_error_chain};
+use quorate::unstable::{ChangeReason, LeaderChange};
+use quorate::{Coordinator, Fault, MemoryDisk, MemoryStore, format_error_chain, unstable};
 use quorate_host::entropy;
 use quorate_types::Term;
 use quorate_types::sabotage::BUG_ENV;
@@ -90,7 +91,7 @@ impl ReplicaHost {
         let mut stop = self.stop.clone();
         tokio::select! {
             () = self.observe(&coordinator) => {}
-            () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.config.has_large_values => {}
+            () = load::large_values(self.name, unstable::replica(&coordinator), &self.oracle), if self.config.has_large_values => {}
             () = Box::pin(load::leader_writes(self.name, &coordinator, &self.oracle)) => {}
             () = Box::pin(program.write_and_check(coordinator.store())) => {}
             fault = coordinator.fault() => {
@@ -118,7 +119,7 @@ impl ReplicaHost {
     /// Reports an unnecessary election. If a run breaks only liveness (crash detection) links, the leader
     /// stays reachable, so only a leadership transfer may replace it.
     fn check_election_was_needed(&self, coordinator: &Coordinator) {
-        let change = coordinator.replica().status().last_change;
+        let change = unstable::replica(coordinator).status().last_change;
         let is_needless = |change: &LeaderChange| match change.reason {
             ChangeReason::Crash | ChangeReason::Timeout => true,
             // A new cluster needs one election.
@@ -140,7 +141,7 @@ impl ReplicaHost {
 
     /// Reports the replica's leadership and state to the oracle, forever.
     async fn observe(&self, coordinator: &Coordinator) {
-        let replica = coordinator.replica();
+        let replica = unstable::replica(coordinator);
         let leadership = replica.leadership();
         let mut last_seen = None;
         let mut audited = now();

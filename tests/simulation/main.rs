@@ -39,7 +39,6 @@
 //! [`partial`] faults, those from 3,000,000 on that of [`sites`], and those from 4,000,000 on that of [`commands`].
 //! A real pause of a process is not simulated: a frozen replica's own clock keeps running.
 #![allow(missing_docs)]
-#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 mod bad_links;
 mod clock;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate::unstable::Replica;
 use quorate::{
-    Coordinator, MemoryDisk, MemoryLatency, Profile, Readiness, Replica, SnapshotEvery, format_error_chain,
+    Coordinator, MemoryDisk, MemoryLatency, Profile, Readiness, SnapshotEvery, format_error_chain, unstable,
 };
 use quorate_coordinator::AllocId;
 use quorate_host::entropy;
@@ -106,10 +107,10 @@ impl Host {
             .await?;
         tokio::select! {
             fault = coordinator.fault() => Err(format!("{name} stopped: {}", format_error_chain(&*fault)).into()),
-            () = self.write_and_read(coordinator.replica()) => Ok(()),
-            () = self.record_leadership(coordinator.replica()) => Ok(()),
+            () = self.write_and_read(unstable::replica(&coordinator)) => Ok(()),
+            () = self.record_leadership(unstable::replica(&coordinator)) => Ok(()),
             () = keyed_calls::keep_calling(coordinator.handle(), &calls, &self.oracle), if self.setup.calls_commands => Ok(()),
-            result = self.follow_orders(coordinator.replica()) => result,
+            result = self.follow_orders(unstable::replica(&coordinator)) => result,
         }
     }
 

@@ -7,8 +7,6 @@ mod body;
 mod codec;
 mod detail;
 mod digest;
-#[cfg(test)]
-mod tests;
 mod timeout;
 
 pub use body::ChunkedBody;

@@ -90,7 +90,7 @@ fn version() -> String {
     };
     format!(
         "etcd Version: {}\nGit SHA: {}\nGo Version: none\nGo OS/Arch: {}/{architecture}\nQuorate: {}\n",
-        quorate::ETCD_RELEASE,
+        quorate::unstable::ETCD_RELEASE,
         crate::about::commit(),
         std::env::consts::OS,
         env!("CARGO_PKG_VERSION"),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use quorate::MemberName;
-use quorate::recovery::{ForkError, RecoverError, Recovery};
+use quorate::unstable::recovery::{ForkError, RecoverError, Recovery};
 use quorate_types::format_error_chain;
 use serde::Serialize;
 

@@ -4,7 +4,7 @@
 use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
 
-use quorate::recovery::{RecoverError, Recovered, Recovery};
+use quorate::unstable::recovery::{RecoverError, Recovered, Recovery};
 use quorate::{MemberConfig, MemberName};
 use quorate_types::format_error_chain;
 use serde::Serialize;
@@ -222,7 +222,7 @@ impl RecoveredView {
 
 #[cfg(test)]
 mod tests {
-    use quorate::{ClusterId, Member, NodeId};
+    use quorate_types::{ClusterId, Member, NodeId};
 
     use super::*;
 

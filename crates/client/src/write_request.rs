@@ -22,12 +22,6 @@ pub(crate) mod sealed {
         fn with_request_id(self, id: v1::RequestId) -> Self;
         /// Wraps the write in the message type of the `Writes` stream.
         fn streamed(self) -> v1::write_request::Write;
-
-        #[doc(hidden)]
-        #[deprecated(since = "0.3.0", note = "use `with_request_id`")]
-        fn numbered(self, id: v1::RequestId) -> Self {
-            self.with_request_id(id)
-        }
     }
 }
 

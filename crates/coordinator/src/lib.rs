@@ -13,7 +13,6 @@
 mod audit;
 mod bulk;
 mod command;
-mod deprecated;
 mod elected_role;
 #[cfg(test)]
 mod fixture;

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::LocalBoxFuture;
 use quorate::MemberName;
-use quorate::recovery::Recovery;
+use quorate::unstable::recovery::Recovery;
 use quorate_config::parse_replicas;
 use quorate_types::format_error_chain;
 

@@ -11,7 +11,6 @@ mod apply;
 mod audit;
 mod auth;
 mod command;
-mod deprecated;
 mod import;
 mod pending_member;
 mod permission;

@@ -29,9 +29,6 @@ pub struct PendingMember {
     pub node: NodeId,
     /// The replica that it is reserved for.
     pub expected: NewMember,
-    /// A copy of `expected` under its former name.
-    #[deprecated(since = "0.3.0", note = "use `expected`")]
-    pub new: NewMember,
 }
 
 impl NewMember {
@@ -48,10 +45,8 @@ stored_struct! {
 
 impl PendingMember {
     /// The reservation of `node` for `expected`.
-    #[allow(deprecated)]
     pub fn new(node: NodeId, expected: NewMember) -> Self {
-        let new = expected.clone();
-        Self { node, expected, new }
+        Self { node, expected }
     }
 
     /// Whether `member` is this pending member after it has started. A matching name and address suffice,

@@ -14,7 +14,6 @@
 mod audit;
 mod clients;
 mod command;
-mod deprecated;
 mod digest;
 mod dispatch;
 mod entry;
@@ -28,7 +27,6 @@ mod memory;
 mod outcome;
 mod rejection;
 mod reply;
-mod resource_change;
 mod snapshot;
 mod state;
 #[cfg(test)]
@@ -44,6 +42,5 @@ pub use memory::DefragmentCursor;
 pub use outcome::{decode_outcome, encode_outcome};
 pub use rejection::Rejection;
 pub use reply::{Outcome, Reply};
-pub use resource_change::ResourceChange;
 pub use snapshot::read::RestoreError;
 pub use transaction::{CheckedTxn, RangeRead};

@@ -182,7 +182,6 @@ impl Machine {
     }
 
     /// Roughly the size of a snapshot, if the values are large. Small rows take several times less.
-    #[doc(hidden)]
     pub fn estimated_snapshot_bytes(&self) -> u64 {
         self.state_bytes() + self.state.kv.recent_row_bytes()
     }

@@ -49,12 +49,11 @@ static RELEASES: AtomicU64 = AtomicU64::new(0);
 macro_rules! use_allocator {
     () => {
         #[global_allocator]
-        static QUORATE_ALLOCATOR: $crate::Allocator = $crate::Allocator;
+        static QUORATE_ALLOCATOR: $crate::unstable::Allocator = $crate::unstable::Allocator;
     };
 }
 
 /// mimalloc, configured at the first allocation.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Allocator;
 

@@ -10,7 +10,7 @@ use futures_util::stream::{self, Stream};
 use quorate_config::SecretSource;
 use quorate_etcd::{EtcdVersion, LeasePolicy};
 use quorate_host::{BoxFuture, Clock, Network};
-use quorate_replica::{AutoCompaction, Fault, Leadership, MemberConfig, Profile, Replica, SnapshotEvery};
+use quorate_replica::{AutoCompaction, Fault, Leadership, MemberConfig, Profile, SnapshotEvery};
 use quorate_server::Keepalive;
 use quorate_store::Store;
 use quorate_tls::{CertificateRules, ClientPortSettings, ReplicaFiles};
@@ -79,16 +79,6 @@ impl Coordinator {
             Ok(Some(fault)) => fault,
             _ => std::future::pending().await,
         }
-    }
-
-    /// Returns the underlying replica, for reads, writes, status and metrics.
-    #[deprecated(
-        since = "0.4.0",
-        note = "exposes internal types; use the other methods of `Coordinator`, or `quorate-client`"
-    )]
-    #[must_use]
-    pub fn replica(&self) -> &Replica {
-        &self.0.context.store.replica
     }
 
     /// Sends the clients of the program's own server to other replicas: [`Handle::readiness`](crate::Handle::readiness)

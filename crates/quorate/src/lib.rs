@@ -138,7 +138,6 @@ mod cancellation;
 mod command;
 mod config_file;
 mod coordinator;
-mod deprecated;
 mod embedding;
 mod error;
 mod etcd_directory;
@@ -164,15 +163,14 @@ mod supervision;
 mod testing;
 mod threads;
 mod tls;
+#[doc(hidden)]
+pub mod unstable;
 mod yielding;
 
-#[doc(hidden)]
-pub use allocator::Allocator;
 pub use command::caller::Handle;
 pub use command::definition::{Command, CommandError, NotExecuted};
 pub use config_file::ConfigFileError;
 pub use coordinator::{Builder, Coordinator};
-pub use deprecated::*;
 pub use error::StartError;
 pub use leader_guard::{LeaderGuard, NotLeading};
 pub use leader_task::TaskError;
@@ -195,56 +193,16 @@ pub use store::view::{View, ViewWatch};
 pub use store::watch::{RowChange, TableWatch};
 pub use testing::coordinator::TestCoordinator;
 
-/// For the `quorate` binary and this repository's tests only.
-#[doc(hidden)]
-pub mod unstable {
-    pub use crate::program::run::to_failure;
-    pub use crate::program::serve::{read_settings, run_replica, serve};
-    pub use crate::restore::default_bump;
-    pub use crate::testing::pipes::PipeNetwork;
-}
-
-/// Inspects backup files and restores new clusters from them.
-#[doc(hidden)]
-pub mod backup {
-    pub use crate::restore::restore;
-    pub use quorate_machine::Counts;
-    pub use quorate_replica::{Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect};
-    pub use quorate_store::data_directory_around;
-}
-
-/// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of
-/// one. Also turns copies of a cluster's data directories into a separate cluster.
-#[doc(hidden)]
-pub mod recovery {
-    pub use quorate_replica::{ForkError, Forked, RecoverError, Recovered, Recovery};
-    pub use quorate_store::{Identity, LogState, SalvageReport};
-}
-
 // What the guides, the examples and the documented methods need from other crates.
 pub use quorate_client::v1::{PoolItem, PoolPolicy};
-pub use quorate_etcd::{EtcdVersion, LeasePolicy};
+pub use quorate_etcd::{EtcdVersion, LeasePolicy, LeasePolicyError};
+pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_replica::{
-    AutoCompaction, Fault, Leader, Leadership, MemberConfig, Profile, Readiness, SnapshotEvery,
+    AutoCompaction, ConfigError, Fault, Leader, Leadership, MemberConfig, Profile, Readiness, SnapshotEvery,
+    Unavailable, UnknownProfile,
 };
-pub use quorate_tls::{CertificateRules, ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles};
-pub use quorate_types::{MemberName, NameError, NodeId, Term, Timestamp, format_error_chain};
-
-// A program does not need these, but they were released, so they stay stable. tests/api also compares hidden items.
-#[doc(hidden)]
-pub use {
-    quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX},
-    quorate_etcd::{ETCD_RELEASE, LeasePolicyError},
-    quorate_host::{Clock, Network, SystemClock, Tcp},
-    quorate_machine::ResourceChange,
-    quorate_replica::{
-        ChangeReason, ConfigError, LeaderChange, MemberChange, MemberError, Relocation, Replica, Role,
-        Status, Unavailable, UnknownProfile,
-    },
-    quorate_server::cluster_status,
-    quorate_store::{
-        MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, current_thread_catches_panics,
-    },
-    quorate_tls::TlsError,
-    quorate_types::{AddressError, ClusterId, Index, LogTime, Member, Position, Revision},
+pub use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store};
+pub use quorate_tls::{
+    CertificateRules, ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles, TlsError,
 };
+pub use quorate_types::{AddressError, MemberName, NameError, NodeId, Term, Timestamp, format_error_chain};

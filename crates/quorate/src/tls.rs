@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_etcd::Scheme;
 use quorate_host::{Listener, Network};
-use quorate_replica::{MemberConfig, Replica, ReplicaInternals};
+use quorate_replica::{MemberConfig, Replica};
 use quorate_store::OpenError;
 use quorate_tls::{
     CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, TlsError,

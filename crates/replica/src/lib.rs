@@ -51,7 +51,6 @@ pub use base::proposal_result::ProposalResult;
 pub use base::unavailable::Unavailable;
 pub use consensus::failover::detector::SilenceDetector;
 pub use consensus::failover::transfer::TransferError;
-#[doc(hidden)]
 pub use consensus::health::fitness::Fitness;
 pub use consensus::liveness::peer_table::LinkTotals;
 pub use consensus::membership::{MemberChange, MemberError, Relocation};
@@ -59,7 +58,6 @@ pub use recover::fork::{ForkError, Forked};
 pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::bootstrap::repair::may_repair;
 pub use replica::handle::{Replica, StaleRead};
-pub use replica::internal::ReplicaInternals;
 pub use replica::reports::ReportError;
 pub use replica::status::{PeerStatus, Readiness, Status};
 pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};
@@ -69,7 +67,6 @@ pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};
 pub use services::leases::sessions::{SessionGrant, Sessions};
 pub use services::roles::RoleElections;
 pub use services::timestamps::{ClockSkew, TimestampError};
-#[doc(hidden)]
 pub use state::blocking::run_blocking;
 pub use state::memory::monitor::ProcessMemory;
 pub use state::memory::usage::default_quota;

@@ -20,7 +20,6 @@ mod authority;
 pub mod cluster_status;
 mod connection_end;
 mod console;
-mod deprecated;
 mod descriptors;
 mod divert;
 mod environment;

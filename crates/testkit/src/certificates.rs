@@ -45,10 +45,6 @@ impl CertificateOptions<'_> {
     };
 }
 
-/// The former name of [`CertificateOptions`].
-#[deprecated(since = "0.3.0", note = "renamed to `CertificateOptions`")]
-pub type Wanted<'a> = CertificateOptions<'a>;
-
 /// A certificate and its key.
 pub struct Issued {
     /// The certificate, PEM.

@@ -58,10 +58,6 @@ pub struct EtcdLoadOptions {
     pub seed: u64,
 }
 
-/// The former name of [`EtcdLoadOptions`].
-#[deprecated(since = "0.3.0", note = "renamed to `EtcdLoadOptions`")]
-pub type EtcdShape = EtcdLoadOptions;
-
 /// A running workload. Dropping it aborts its tasks.
 pub struct EtcdLoad {
     seeds: Seeds,

@@ -1,4 +1,4 @@
-//! Fault injection, recorded workloads and consistency checkers, for Quorate's system tests and for your own.
+//! Fault injection, recorded workloads and consistency checkers, for Quorate's own tests.
 //!
 //! - [`netns`] runs each replica in its own network namespace, where links can be cut in either direction.
 //! - [`proxy`] resets client connections, and [`tmpfs`] fills a file system.
@@ -18,8 +18,6 @@ pub mod certificates;
 pub mod checker;
 pub mod convergence;
 pub mod data_nodes;
-#[doc(hidden)]
-mod deprecated;
 mod error;
 pub mod etcd_client;
 pub mod etcd_load;
@@ -33,6 +31,5 @@ pub mod stable_leader;
 pub mod timestamp_load;
 pub mod tmpfs;
 
-pub use deprecated::*;
 pub use error::KitError;
 pub use process::{Process, ProcessState};

@@ -44,10 +44,6 @@ pub struct LoadOptions {
     pub deadline: Duration,
 }
 
-/// The former name of [`LoadOptions`].
-#[deprecated(since = "0.3.0", note = "renamed to `LoadOptions`")]
-pub type Shape = LoadOptions;
-
 impl Default for LoadOptions {
     fn default() -> Self {
         Self {

@@ -69,10 +69,6 @@ pub struct RecordedRead {
     pub span: Span,
 }
 
-// Deprecated names.
-#[doc(hidden)]
-pub use {RecordedRead as Shown, RecordedWrite as Written, WriteOutcome as Fate};
-
 /// One change in the cluster's own history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {

@@ -267,14 +267,16 @@ fn verify_as_server(
     Ok(())
 }
 
-#[allow(deprecated, reason = "the other variant prints a kilobyte of algorithm ids")]
-fn strip_algorithms(cause: rustls::Error) -> rustls::Error {
-    match cause {
-        rustls::Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext {
-            ..
-        }) => CertificateError::UnsupportedSignatureAlgorithm.into(),
-        cause => cause,
+/// The list of supported algorithms prints as a kilobyte of ids.
+fn strip_algorithms(mut cause: rustls::Error) -> rustls::Error {
+    if let rustls::Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext {
+        supported_algorithms,
+        ..
+    }) = &mut cause
+    {
+        supported_algorithms.clear();
     }
+    cause
 }
 
 /// How to reissue a certificate that failed verification.

@@ -1,7 +1,6 @@
 //! Fuzz targets that send arbitrary messages to a complete in-memory replica.
 //!
 //! Each input gets a new replica and a paused clock that skips to the next timer, so runs are reproducible.
-#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -12,7 +11,7 @@ use prost_reflect::DescriptorPool;
 use quorate::unstable::PipeNetwork;
 use quorate::{
     Clock, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network,
-    format_error_chain,
+    format_error_chain, unstable,
 };
 use quorate_host::{channel_endpoint, connect_lazy, entropy};
 use tokio::time::{Instant, timeout};
@@ -81,11 +80,10 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
             send_call(channel.clone(), path, metadata.clone(), split_messages(messages)).await;
         }
         if address == CLIENT_ADDRESS {
-            if let Some(fault) = coordinator.replica().fault().borrow().as_ref() {
+            if let Some(fault) = unstable::replica(&coordinator).fault().borrow().as_ref() {
                 panic!("a call stopped the replica: {}", format_error_chain(&**fault));
             }
-            let state = coordinator
-                .replica()
+            let state = unstable::replica(&coordinator)
                 .read_stale()
                 .expect("the replica still serves");
             state.image.audit().expect("the state is consistent");
@@ -117,7 +115,7 @@ async fn start(network: &Arc<dyn Network>) -> Coordinator {
 /// Returns the headers with which a peer identifies itself. The boot and incarnation ids are arbitrary.
 fn metadata(coordinator: &Coordinator) -> MetadataMap {
     let mut metadata = MetadataMap::new();
-    if let Some((cluster, node)) = coordinator.replica().identity() {
+    if let Some((cluster, node)) = unstable::replica(coordinator).identity() {
         let headers = [
             ("quorate-cluster", cluster.to_string()),
             ("quorate-from", "2".to_owned()),

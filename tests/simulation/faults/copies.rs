@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Coordinator, MemberConfig, MemoryDisk, MemoryLatency, MemoryStore, Profile};
+use quorate::{Coordinator, MemberConfig, MemoryDisk, MemoryLatency, MemoryStore, Profile, unstable};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
@@ -93,7 +93,7 @@ impl FaultInjector {
                         .start()
                         .await?;
                     // A copy of a replica that had not joined yet may start Raft, but knows no peer to dial.
-                    while copy.replica().members().borrow().is_empty() {
+                    while unstable::replica(&copy).members().borrow().is_empty() {
                         sleep(Duration::from_millis(50)).await;
                     }
                     oracle.violation(format!("a copy of {name} takes part in the cluster"));

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Readiness, Replica};
+use quorate::Readiness;
+use quorate::unstable::Replica;
 use quorate_host::entropy;
 use quorate_kv::{KvOp, KvPut, KvTxn};
 use quorate_machine::Command;

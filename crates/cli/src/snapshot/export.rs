@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use quorate::backup::LoadedBackup;
+use quorate::unstable::backup::LoadedBackup;
 use quorate_import::{ExportSummary, export, is_etcd_file};
 use serde::Serialize;
 use tokio::sync::oneshot;

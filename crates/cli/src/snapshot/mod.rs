@@ -15,7 +15,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
-use quorate::backup::{LoadedBackup, inspect};
+use quorate::unstable::backup::{LoadedBackup, inspect};
 use quorate::unstable::default_bump;
 use quorate::{Coordinator, MemberName};
 use quorate_import::is_etcd_file;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 
-use quorate::backup::LoadedBackup;
+use quorate::unstable::backup::LoadedBackup;
 use serde::Serialize;
 
 use super::view::format_size;

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use quorate::backup::{BackupContents, LoadedBackup};
+use quorate::unstable::backup::{BackupContents, LoadedBackup};
 use quorate_client::{SnapshotDownload, v1};
 use quorate_types::format_error_chain;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use quorate::backup::BackupError;
+use quorate::unstable::backup::BackupError;
 use quorate_types::format_error_chain;
 use tempfile::NamedTempFile;
 

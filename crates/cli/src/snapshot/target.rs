@@ -2,7 +2,7 @@
 
 use std::path::{Path, absolute};
 
-use quorate::backup::data_directory_around;
+use quorate::unstable::backup::data_directory_around;
 
 use crate::output::print_note;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use bytesize::ByteSize;
-use quorate::backup::{BackupContents, LoadedBackup, Restored};
-use quorate::{MemberName, Revision};
+use quorate::unstable::backup::{BackupContents, LoadedBackup, Restored};
+use quorate_types::{MemberName, Revision};
 use serde::Serialize;
 
 use crate::output::json_view::json_view;
@@ -55,7 +55,7 @@ struct Overview {
 }
 
 json_view! {
-    struct MemberView from member: quorate::Member {
+    struct MemberView from member: quorate_types::Member {
         node_id: u64 = member.node.0,
         name: String = member.name.to_string(),
         client_address: String,
@@ -215,8 +215,8 @@ pub(super) fn format_size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate::backup::Counts;
-    use quorate::{ClusterId, Index, LogTime, Member, NodeId, Position, Term};
+    use quorate::unstable::backup::Counts;
+    use quorate_types::{ClusterId, Index, LogTime, Member, NodeId, Position, Term};
 
     use super::*;
     use crate::output::json_line;

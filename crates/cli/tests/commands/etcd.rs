@@ -451,7 +451,7 @@ fn the_version_has_the_form_of_etcd_and_the_help_lists_the_flags() {
         assert!(
             output
                 .out
-                .starts_with(&format!("etcd Version: {}\n", quorate::ETCD_RELEASE))
+                .starts_with(&format!("etcd Version: {}\n", quorate::unstable::ETCD_RELEASE))
         );
         assert_eq!(output.code, Some(0));
     }

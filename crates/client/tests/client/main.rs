@@ -14,7 +14,6 @@ mod chaos;
 mod clock;
 mod cluster;
 mod fleet;
-mod former_names;
 mod leader;
 mod model;
 mod replica;

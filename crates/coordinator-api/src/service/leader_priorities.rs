@@ -1,7 +1,6 @@
 //! The `LeaderPriorities` service.
 
 use quorate_api::v1;
-use quorate_replica::ReplicaInternals;
 use tonic::{Request, Response};
 
 use super::handler::RpcResult;

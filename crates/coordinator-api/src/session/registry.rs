@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_coordinator::{LeaseId, PoolView, Resource, ResourceChange, ResourceKind, Session, WorkerId};
 use quorate_machine::StateImage;
-use quorate_replica::{Replica, ReplicaInternals, WatchCancelled, Watcher};
+use quorate_replica::{Replica, WatchCancelled, Watcher};
 use quorate_server::{Replacement, RequestLog};
 use quorate_state::Change;
 use quorate_types::{Epoch, Revision};

@@ -1,7 +1,5 @@
 //! The ways in which an assignment fails.
 
-#![allow(deprecated)] // `Retry` still stores the fields of feature level 13.
-
 use quorate_format::v1;
 use quorate_state::{coded_enum, stored_struct};
 use quorate_types::LogTime;
@@ -45,10 +43,6 @@ pub struct WorkFailure {
 pub struct Retry {
     pub(crate) at: LogTime,
     /// How long it may wait for a worker on which the next crash would tell it from other items.
-    #[deprecated(
-        since = "0.6.0",
-        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
-    )]
     pub wait_ms: u64,
     /// How long a run must last to clear the failures, and when the current one will have.
     pub(crate) proof_ms: u64,
@@ -61,10 +55,6 @@ pub struct Retry {
     /// How long it had been on its worker at the last crash, including its load. Only level 13 sets it.
     pub(crate) stay_ms: u64,
     /// How many suspects may run together with it, itself included; 0 unless it is suspected of a crash.
-    #[deprecated(
-        since = "0.6.0",
-        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
-    )]
     pub batch_max: u64,
 }
 

@@ -1,7 +1,5 @@
 //! The delays and thresholds of feature levels below 14. Old log entries depend on them, so they never change.
 
-#![allow(deprecated)]
-
 use quorate_types::LogTime;
 
 use super::copy::{CopyFailures, WorkCopy};
@@ -28,11 +26,7 @@ impl Retry {
 
     /// How long a worker must have run other items for its crash to be evidence against this one. The more the
     /// item's runs vary, the longer a worker can survive by chance.
-    #[deprecated(
-        since = "0.6.0",
-        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
-    )]
-    pub fn witness_ms(&self) -> u64 {
+    pub(crate) fn witness_ms(&self) -> u64 {
         let spread_ms = self.longest_ms.saturating_sub(self.shortest_ms).min(LASTED_MS);
         proof_ms(self.longest_ms.max(self.stay_ms)) + 2 * spread_ms
     }
@@ -41,37 +35,14 @@ impl Retry {
 impl WorkState {
     /// The hangs and crashes that chance does not explain. Workers also die for other reasons, and the longer an item
     /// runs between two crashes, the likelier that is.
-    #[deprecated(
-        since = "0.6.0",
-        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
-    )]
     pub fn strikes(&self) -> u32 {
         let excused = self.retry.map_or(0, |retry| retry.longest_ms / 4_000).min(8);
         self.interruptions.saturating_sub(excused as u32)
     }
 
     /// If the item is suspected of crashing workers: how many suspects may run on one worker, itself included.
-    #[deprecated(
-        since = "0.6.0",
-        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
-    )]
     pub fn batch_max(&self) -> Option<u64> {
         Some(self.retry?.batch_max).filter(|count| *count > 0)
-    }
-
-    /// Whether the planner should find out if the item crashes its workers. A standby is given up only for strikes.
-    #[deprecated(
-        since = "0.6.0",
-        note = "the leader no longer searches for poison; use `WorkState::crash_count`"
-    )]
-    pub fn keeps_crashing(&self) -> bool {
-        let is_doubted = self.copies.is_empty() && (self.interruptions >= 3 || self.batch_max().is_some());
-        self.last_fault() == Some(Fault::Crashed) && (self.strikes() >= 2 || is_doubted)
-    }
-
-    /// Whether the item is set aside, and has not failed again since.
-    pub fn is_newly_set_aside(&self) -> bool {
-        self.is_set_aside() && self.attempts == ATTEMPTS_MAX
     }
 
     /// Whether the item may be what hangs or crashes its workers. Only a worker with nothing else to do can tell.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_host::{BoxFuture, Clock};
 use quorate_kv::{KvAuthError, KvOp, KvPut, KvRange, KvRequirement, KvTxn};
 use quorate_machine::StateImage;
-use quorate_replica::{Replica, ReplicaInternals};
+use quorate_replica::Replica;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;

@@ -148,9 +148,9 @@ fn add_user(
     let added = KvUser {
         no_password,
         password: password.cloned().filter(|_| !no_password),
+        tokens_valid_from_revision: auth.revision() + 1,
         ..KvUser::default()
-    }
-    .with_tokens_valid_from(auth.revision() + 1);
+    };
     let write = AuthWrite::User(name.to_owned(), Some(added));
     Ok(with_next_revision(auth, [write]))
 }
@@ -168,7 +168,7 @@ fn change_password(
 ) -> Result<Vec<AuthWrite>, KvAuthError> {
     let mut changed = user(auth, name)?.clone();
     changed.password = password.cloned().filter(|_| !changed.no_password);
-    let changed = changed.with_tokens_valid_from(auth.revision() + 1);
+    changed.tokens_valid_from_revision = auth.revision() + 1;
     let write = AuthWrite::User(name.to_owned(), Some(changed));
     Ok(with_next_revision(auth, [write]))
 }

@@ -298,9 +298,9 @@ mod tests {
                 hash: Bytes::from_static(b"hash"),
             }),
             roles: vec!["a".to_owned(), "b".to_owned()],
+            tokens_valid_from_revision,
             ..KvUser::default()
         }
-        .with_tokens_valid_from(tokens_valid_from_revision)
     }
 
     #[test]

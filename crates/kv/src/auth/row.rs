@@ -84,19 +84,9 @@ pub struct KvUser {
     pub roles: Vec<String>,
     /// The auth revision at which the user was created or its password last changed.
     pub tokens_valid_from_revision: u64,
-    /// A copy of `tokens_valid_from_revision` under its former name.
-    #[deprecated(since = "0.3.0", note = "use `tokens_valid_from_revision`")]
-    pub since: u64,
 }
 
 impl KvUser {
-    #[allow(deprecated)]
-    pub(crate) fn with_tokens_valid_from(mut self, revision: u64) -> Self {
-        self.tokens_valid_from_revision = revision;
-        self.since = revision;
-        self
-    }
-
     pub(crate) fn encode(&self) -> Bytes {
         let row = v1::KvUserRow {
             no_password: self.no_password,
@@ -109,13 +99,12 @@ impl KvUser {
 
     pub(crate) fn decode(row: &[u8]) -> Option<Self> {
         let row = v1::KvUserRow::decode(row).ok()?;
-        let user = Self {
+        Some(Self {
             no_password: row.no_password,
             password: Stored::from_stored(row.password).ok()?,
             roles: row.roles,
-            ..Self::default()
-        };
-        Some(user.with_tokens_valid_from(row.since))
+            tokens_valid_from_revision: row.since,
+        })
     }
 
     /// Whether the user has the role.

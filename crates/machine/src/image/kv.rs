@@ -30,7 +30,6 @@ impl StateImage {
     }
 
     /// All rows at [`Self::kv_compacted`], in key order.
-    #[doc(hidden)]
     pub fn kv_rows_at_compaction(&self) -> impl Iterator<Item = (&SharedKey, &Arc<Row>)> {
         self.state.kv.rows_at_compaction()
     }

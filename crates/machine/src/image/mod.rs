@@ -169,7 +169,6 @@ impl StateImage {
 
     /// Drops the etcd store and the clients. An image that is renewed only when the coordinator's state changes
     /// would otherwise keep every value that has been overwritten since.
-    #[doc(hidden)]
     #[must_use]
     pub fn coordinator_only(self) -> Self {
         let state = State {

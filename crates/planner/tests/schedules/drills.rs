@@ -276,7 +276,6 @@ fn items_that_queued_through_an_outage_of_crashes_recover_together() {
 }
 
 #[test]
-#[allow(deprecated)] // It reads the wait of feature level 13.
 fn an_upgrade_releases_the_items_that_wait_in_a_search() {
     let mut world = World::new(Real::new(LASTING_RUNS), setup(1, 8));
     for _ in 0..8 {

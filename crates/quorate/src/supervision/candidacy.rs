@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_replica::ReplicaInternals;
 use tokio::time::{Instant, sleep};
 
 use super::handover::TASK_RETRY_AFTER;

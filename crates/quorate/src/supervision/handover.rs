@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_replica::{Fitness, ReplicaInternals};
+use quorate_replica::Fitness;
 use quorate_types::{Member, NodeId, Term};
 use tokio::time::{Instant, sleep};
 

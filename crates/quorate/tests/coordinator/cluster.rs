@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::stream;
 use quorate::{
     Builder, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, Tcp,
-    TlsFiles,
+    TlsFiles, unstable,
 };
 use quorate_api::v1;
 use quorate_api::v1::cluster_client::ClusterClient;
@@ -211,8 +211,8 @@ impl Cluster {
         self.running[number].as_ref().unwrap()
     }
 
-    pub(crate) fn replica(&self, number: usize) -> &quorate::Replica {
-        self.coordinator(number).replica()
+    pub(crate) fn replica(&self, number: usize) -> &unstable::Replica {
+        unstable::replica(self.coordinator(number))
     }
 
     pub(crate) fn http_address(&self, number: usize) -> &str {
@@ -223,7 +223,7 @@ impl Cluster {
     /// and the background jobs that raising the level started are finished.
     pub(crate) async fn wait_until_idle(&self) {
         let is_upgraded = |coordinator: &Coordinator| {
-            let stale = coordinator.replica().read_stale();
+            let stale = unstable::replica(coordinator).read_stale();
             stale.is_ok_and(|stale| {
                 stale.image.feature_level() == FEATURE_LEVEL_MAX && stale.image.jobs().next().is_none()
             })
@@ -237,14 +237,15 @@ impl Cluster {
     /// Waits until all running replicas know the serving leader, and returns its number.
     pub(crate) async fn leader(&self) -> usize {
         let agreed_leader = || {
-            let serving = |coordinator: &Coordinator| coordinator.replica().leadership().borrow().serving;
+            let serving =
+                |coordinator: &Coordinator| unstable::replica(coordinator).leadership().borrow().serving;
             let leader = self
                 .running
                 .iter()
                 .position(|slot| slot.as_ref().is_some_and(serving))?;
             let address = &self.members[leader].client_address;
             let knows = |coordinator: &Coordinator| {
-                let leadership = coordinator.replica().leadership();
+                let leadership = unstable::replica(coordinator).leadership();
                 let leader = leadership.borrow().leader.clone();
                 leader.is_some_and(|leader| leader.client_address == *address)
             };

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate::MemberName;
-use quorate::backup::{inspect, restore};
+use quorate::unstable;
+use quorate::unstable::backup::{inspect, restore};
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -182,7 +183,7 @@ async fn a_leader_is_removed_through_a_follower() {
     WAIT.until("all replicas are connected", || async {
         let mut peers = cluster
             .running()
-            .flat_map(|member| member.replica().status().peers);
+            .flat_map(|member| unstable::replica(member).status().peers);
         peers.all(|peer| peer.linked).then_some(())
     })
     .await;

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use quorate::{Coordinator, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, StartError, Tcp};
+use quorate::{
+    Coordinator, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, StartError, Tcp, unstable,
+};
 use quorate_api::v1;
 use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_api::v1::root_client::RootClient;
@@ -51,7 +53,7 @@ async fn data_survives_a_restart() {
         .database
         .unwrap();
     assert_eq!(described.id, created.database_id);
-    assert_eq!(again.replica().status().boot_count, 2);
+    assert_eq!(unstable::replica(&again).status().boot_count, 2);
     client.close().await;
     with_timeout(again.shutdown()).await;
 }

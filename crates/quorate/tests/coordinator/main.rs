@@ -1,7 +1,6 @@
 //! Tests whole coordinators in one process, over real sockets, through the Rust client and through raw gRPC
 //! and HTTP.
 #![allow(clippy::unwrap_used, missing_docs)]
-#![allow(deprecated, reason = "the checks inspect `Coordinator::replica`")]
 
 mod access;
 mod assignments;
@@ -27,7 +26,6 @@ mod login;
 mod old_images;
 mod permissions;
 mod redirect;
-mod released_api;
 mod request_ids;
 mod roles;
 mod routes;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::stream;
+use quorate::unstable;
 use quorate_api::v1;
 use quorate_api::v1::clients_client::ClientsClient;
 use quorate_api::v1::cluster_client::ClusterClient;
@@ -271,7 +272,7 @@ async fn calls_wait_while_there_is_no_leader_and_fail_at_their_deadline() {
         Err(status) => {
             let seen: Vec<_> = cluster
                 .running()
-                .map(|member| member.replica().status())
+                .map(|member| unstable::replica(member).status())
                 .collect();
             let address = trailer(&status, "quorate-leader-address");
             let address = address.unwrap_or_else(|| panic!("no redirect: {status:?}; {seen:#?}"));

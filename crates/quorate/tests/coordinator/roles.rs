@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::{Coordinator, MemberName};
+use quorate::{Coordinator, MemberName, unstable};
 use quorate_api::v1;
 use quorate_client::{Candidate, Client, Credentials, Error, Grant, RoleState};
 use tokio::time::sleep;
@@ -111,7 +111,7 @@ async fn a_leader_change_does_not_move_the_role_and_a_lost_quorum_ends_the_grant
     cluster.transfer_leadership().await;
     assert!(matches!(next_renewal(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
     let crashed = cluster.detach_replica(cluster.leader().await);
-    crashed.replica().stop().await;
+    unstable::replica(&crashed).stop().await;
     drop(crashed);
     assert!(matches!(next_renewal(&a, ttl).await, RoleState::Active(grant) if grant.token == token));
 
@@ -213,7 +213,7 @@ async fn a_restored_cluster_waits_for_the_expiry_of_a_grant_made_after_the_backu
     let network = std::sync::Arc::new(crate::cluster::ReservedPorts::default());
     let listed = vec![network.member("r0").await];
     let name = MemberName::new("r0").unwrap();
-    quorate::backup::restore(&path, &data, &name, &listed, "")
+    unstable::backup::restore(&path, &data, &name, &listed, "")
         .await
         .unwrap();
     let client = Client::connect([listed[0].client_address.clone()]).unwrap();

@@ -165,7 +165,7 @@ async fn the_rust_client_downloads_a_backup_whose_chunks_take_longer_than_its_de
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("backup");
     std::fs::write(&path, file).unwrap();
-    assert!(quorate::backup::inspect(&path).unwrap().bytes > VALUE_BYTES as u64 / 2);
+    assert!(quorate::unstable::backup::inspect(&path).unwrap().bytes > VALUE_BYTES as u64 / 2);
     cluster.stop().await;
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::backup::inspect;
+use quorate::unstable::backup::inspect;
 use quorate_api::v1;
 use quorate_api::v1::save_snapshot_response::Part;
 use quorate_api::v1::snapshots_client::SnapshotsClient;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::pending;
-use quorate::{Coordinator, MemberConfig, MemoryDisk, MemoryLatency, MemoryStore};
+use quorate::{Coordinator, MemberConfig, MemoryDisk, MemoryLatency, MemoryStore, unstable};
 use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Network, Stream, Tcp};
 use tokio::time::timeout;
@@ -68,7 +68,7 @@ async fn a_redirect_works_although_the_leaders_host_name_does_not() {
     for replica in &replicas {
         timeout(LONG_TIMEOUT, replica.ready()).await.unwrap().unwrap();
     }
-    let is_follower = |replica: &Coordinator| !replica.replica().leadership().borrow().is_me;
+    let is_follower = |replica: &Coordinator| !unstable::replica(replica).leadership().borrow().is_me;
     let follower = &members[replicas.iter().position(is_follower).unwrap()];
     for dns in [BrokenDns::NotFound, BrokenDns::PointToDeadHosts] {
         let client = Client::builder([follower.client_address.clone()]).network(Arc::new(dns));

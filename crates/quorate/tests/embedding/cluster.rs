@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
-use quorate::{Builder, Coordinator, LeaderGuard, MemberConfig, MemberName, NodeId, Profile, Table, Txn};
+use quorate::{
+    Builder, Coordinator, LeaderGuard, MemberConfig, MemberName, NodeId, Profile, Table, Txn, unstable,
+};
 use quorate_api::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 use quorate_client::Client;
 use quorate_wait::Wait;
@@ -96,9 +98,8 @@ impl Cluster {
         }
     }
 
-    #[allow(deprecated)]
     pub(crate) async fn transfer_to(&self, number: usize) {
-        let leader = self.at(self.leader().await).replica();
+        let leader = unstable::replica(self.at(self.leader().await));
         let transfer = leader.transfer_leadership(
             Some(NodeId(number as u64 + 1)),
             tokio::time::Instant::now() + LONG,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{Builder, NodeId};
+use quorate::{Builder, NodeId, unstable};
 use quorate_api::etcdserverpb::{PutRequest, kv_client::KvClient};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Status;
@@ -10,10 +10,9 @@ use tonic::Status;
 use crate::cluster::{Cluster, LONG, WAIT, soon};
 use crate::echo;
 
-#[allow(deprecated)]
 impl Cluster {
     pub(crate) fn warnings(&self, number: usize) -> String {
-        self.at(number).replica().status().warnings.join("\n")
+        unstable::replica(self.at(number)).status().warnings.join("\n")
     }
 
     pub(crate) async fn warning(&self, number: usize, part: &str) -> String {
@@ -64,7 +63,10 @@ impl Cluster {
 
     /// Does not wait for the replica to serve, because it may hand over again.
     pub(crate) async fn offer_leadership(&self, number: usize) {
-        let (leader, node) = (self.at(self.leader().await).replica(), NodeId(number as u64 + 1));
+        let (leader, node) = (
+            unstable::replica(self.at(self.leader().await)),
+            NodeId(number as u64 + 1),
+        );
         leader
             .transfer_leadership(Some(node), tokio::time::Instant::now() + LONG)
             .await
@@ -90,13 +92,13 @@ impl Cluster {
 
     /// An election by timeout, as on a busy machine, does not count.
     pub(crate) async fn assert_no_transfer(&self, during: Duration) {
-        let replica = self.at(self.leader().await).replica();
+        let replica = unstable::replica(self.at(self.leader().await));
         let term = replica.status().leadership.term;
         tokio::time::sleep(during).await;
         let last = replica.status().last_change.filter(|last| last.term > term);
         assert!(
             last.as_ref()
-                .is_none_or(|last| last.reason != quorate::ChangeReason::Transfer),
+                .is_none_or(|last| last.reason != unstable::ChangeReason::Transfer),
             "{last:?}"
         );
     }

@@ -3,17 +3,18 @@
 use std::path::Path;
 
 use futures_util::FutureExt;
-use quorate::backup::LoadedBackup;
-use quorate::{Command, MemberConfig, StoreError, Table, Txn};
+use quorate::unstable::backup::LoadedBackup;
+use quorate::{Command, MemberConfig, StoreError, Table, Txn, unstable};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
 
 /// Takes an id in each way, a timestamp and the token.
-#[allow(deprecated)]
 async fn counters(cluster: &Cluster) -> [u64; 5] {
     let leader = cluster.guard().await;
-    let for_client = cluster.at(0).replica().take_ids(1, Instant::now() + LONG).await;
+    let for_client = unstable::replica(cluster.at(0))
+        .take_ids(1, Instant::now() + LONG)
+        .await;
     [
         for_client.unwrap().unwrap(),
         leader.ids(10).await.unwrap().start,
@@ -24,15 +25,16 @@ async fn counters(cluster: &Cluster) -> [u64; 5] {
 }
 
 #[tokio::test]
-#[allow(deprecated)]
 async fn ids_and_timestamps_rise_across_two_restores_of_one_backup() {
     let mut cluster = Cluster::start(1, |_, builder| builder).await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup");
     cluster.guard().await.ids(1).await.unwrap();
-    let backup = cluster.at(0).replica().backup(Instant::now() + LONG).await;
+    let backup = unstable::replica(cluster.at(0))
+        .backup(Instant::now() + LONG)
+        .await;
     std::fs::write(&file, Vec::from_iter(backup.unwrap()).concat()).unwrap();
-    let member = cluster.at(0).replica().members().borrow()[0].clone();
+    let member = unstable::replica(cluster.at(0)).members().borrow()[0].clone();
     let name = member.name.clone();
     let members = [MemberConfig {
         name: member.name,
@@ -50,7 +52,7 @@ async fn ids_and_timestamps_rise_across_two_restores_of_one_backup() {
             // A restored cluster may use 1,000 ids for each millisecond until the next restore.
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
             let data = directory.path().join(step);
-            Box::pin(quorate::backup::restore(&file, &data, &name, &members, step))
+            Box::pin(unstable::backup::restore(&file, &data, &name, &members, step))
                 .await
                 .unwrap();
             builder = builder.data_dir(data);
@@ -106,7 +108,7 @@ async fn a_watch_from_before_any_restore_fails_also_after_more_new_writes_than_w
         ("older", ""),
     ] {
         let data = path(&format!("data-{file}-{token}"));
-        quorate::backup::restore(&path(file), &data, &members[0].name, &members, token)
+        unstable::backup::restore(&path(file), &data, &members[0].name, &members, token)
             .await
             .unwrap();
         cluster.restart_with(0, |builder| builder.data_dir(data)).await;
@@ -175,7 +177,7 @@ async fn a_backup_of_a_program_with_commands_is_raised_while_its_tables_are_empt
     WAIT.until("the record", is_recorded).await;
     save(&cluster, &file).await;
     let backup = LoadedBackup::read(&file).unwrap();
-    assert!(quorate::unstable::default_bump(&backup, &members, "").is_some());
+    assert!(unstable::default_bump(&backup, &members, "").is_some());
 }
 
 #[tokio::test]
@@ -188,7 +190,7 @@ async fn a_backup_of_a_program_with_only_raw_tables_is_raised() {
         let is_raised = async || {
             let file = directory.path().join("backup");
             save(&cluster, &file).await;
-            quorate::unstable::default_bump(&LoadedBackup::read(&file).unwrap(), &[], "").is_some()
+            unstable::default_bump(&LoadedBackup::read(&file).unwrap(), &[], "").is_some()
         };
         assert!(!is_raised().await);
         let txn = Txn::new().put(RAW, "a", &vec![1]);

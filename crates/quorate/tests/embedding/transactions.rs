@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use quorate::{LeaderGuard, StoreError, Table, Transaction, Txn};
+use quorate::{LeaderGuard, StoreError, Table, Transaction, Txn, unstable};
 use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, kv_client::KvClient};
 use tonic::{Code, Request, Status};
 
@@ -233,13 +233,10 @@ async fn a_failed_closure_writes_nothing_and_a_dropped_caller_blocks_no_other() 
 }
 
 #[tokio::test]
-#[allow(deprecated)]
 async fn rows_and_pool_items_commit_together() {
     let (cluster, leader) = single_threaded().await;
     let items = || {
-        let pool = cluster
-            .at(0)
-            .replica()
+        let pool = unstable::replica(cluster.at(0))
             .stale_image()
             .unwrap()
             .pool("pool")

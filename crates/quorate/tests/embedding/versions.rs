@@ -222,7 +222,7 @@ async fn a_backup_carries_the_version() {
     let (file, data) = (directory.path().join("backup"), directory.path().join("data"));
     std::fs::write(&file, bytes).unwrap();
     let members = [cluster.at(0).member_config().clone()];
-    quorate::backup::restore(&file, &data, &members[0].name, &members, "token")
+    quorate::unstable::backup::restore(&file, &data, &members[0].name, &members, "token")
         .await
         .unwrap();
     cluster

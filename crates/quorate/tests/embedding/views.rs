@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use quorate::{StoreError, Table, Txn, View};
+use quorate::{StoreError, Table, Txn, View, unstable};
 use tokio::sync::mpsc;
 use tonic::Response;
 
@@ -137,8 +137,7 @@ async fn the_view_of_a_replica_that_catches_up_from_a_snapshot_is_right() {
             .unwrap();
         cluster.compact(revision).await;
     }
-    #[allow(deprecated)]
-    let replica = cluster.at(cluster.leader().await).replica();
+    let replica = unstable::replica(cluster.at(cluster.leader().await));
     WAIT.until("a purged log", async || {
         futures_util::future::try_join_all((0..100).map(|_| leader.txn(Txn::new())))
             .await

@@ -153,11 +153,6 @@ impl Metrics {
             "Time from submitting a command to its result, on the replica that proposed it",
             proposal_seconds.clone(),
         );
-        registry.register(
-            "direct_answers",
-            "Deprecated and always 0",
-            Counter::<u64>::default(),
-        );
         let family = Family::<OutcomeLabel, Counter>::default();
         registry.register(
             "lease_orphans",

@@ -4,7 +4,6 @@ use super::handle::Replica;
 
 impl Replica {
     /// Sets the warnings that the status shows while authentication is on. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_auth_warnings(&self, warnings: Vec<String>) {
         let _ = self.inner().auth_warnings.set(warnings);
     }

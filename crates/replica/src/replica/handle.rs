@@ -58,7 +58,6 @@ impl Replica {
 
     /// Waits while this replica forms a cluster or loads its state, until `deadline` or for seven seconds.
     /// A replica that could not join an existing cluster fails at once, so that clients try another one.
-    #[doc(hidden)]
     pub async fn wait_for_start(&self, deadline: Instant) -> Result<(), Unavailable> {
         self.started_components(deadline).await.map(drop)
     }
@@ -156,7 +155,6 @@ impl Replica {
 
     /// Like [`Self::propose_anywhere_bounded`], under the request id of a proxy, which may send the command
     /// to several replicas. The id's client is registered on first use.
-    #[doc(hidden)]
     pub fn propose_proxied<'a>(
         &'a self,
         command: &'a Command,
@@ -233,7 +231,6 @@ impl Replica {
 
     /// Restarts the deadlines of a worker's assignments. The caller has checked that this replica leads, and
     /// that the assignments exist.
-    #[doc(hidden)]
     pub fn record_progress(
         &self,
         worker: WorkerId,
@@ -244,7 +241,6 @@ impl Replica {
     }
 
     /// Waits for sessions of pool workers that the planner wants to be probed. Only one task may call it.
-    #[doc(hidden)]
     pub async fn next_worker_probes(&self) -> Result<Vec<LeaseId>, Unavailable> {
         let requests = self.components()?.worker_probes.requests.clone();
         requests.wait().await;
@@ -252,14 +248,12 @@ impl Replica {
     }
 
     /// Reports to the planner that a session has responded to its probe.
-    #[doc(hidden)]
     pub fn record_worker_response(&self, session: LeaseId) -> Result<(), Unavailable> {
         self.components()?.worker_probes.responses.add(session);
         Ok(())
     }
 
     /// Returns how many milliseconds this host's wall clock is ahead of log time; negative if it is behind.
-    #[doc(hidden)]
     pub fn clock_skew_ms(&self) -> Result<i64, Unavailable> {
         Ok(self.components()?.proposer.clock.skew_ms())
     }

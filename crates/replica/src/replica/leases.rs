@@ -55,7 +55,6 @@ impl Replica {
     }
 
     /// Passes a fenced program's heartbeat to the leader, which also restores the lease's TTL.
-    #[doc(hidden)]
     pub async fn fence_heartbeat(
         &self,
         lease: i64,
@@ -83,7 +82,6 @@ impl Replica {
     }
 
     /// Reports to the leader that a live client waits for a key of a fenced program's `lease`.
-    #[doc(hidden)]
     pub async fn report_standby(
         &self,
         lease: i64,
@@ -100,7 +98,6 @@ impl Replica {
     }
 
     /// Whether the leader knows a standby for the fenced program that has `lease`.
-    #[doc(hidden)]
     pub async fn has_standby(&self, lease: i64, deadline: Instant) -> Result<bool, Unavailable> {
         let request = LeaseRequest {
             lease,

@@ -171,7 +171,6 @@ impl Replica {
     }
 
     /// Stops the replica with [`Fault::Formation`].
-    #[doc(hidden)]
     pub fn refuse_formation(&self, why: String) {
         self.inner.faults.raise(Fault::Formation { why });
     }

@@ -12,7 +12,6 @@ const FREED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Replica {
     /// Starts to keep this replica below the memory limit of `process`. Only the first call counts.
-    #[doc(hidden)]
     pub fn monitor_memory(&self, process: Arc<dyn ProcessMemory>) {
         let inner = &self.inner;
         let stop = inner.background_tasks.stop_token();
@@ -31,14 +30,12 @@ impl Replica {
     }
 
     /// Returns the memory and the disk space of deleted data, while this replica keeps serving.
-    #[doc(hidden)]
     pub async fn defragment(&self) -> Result<(), Unavailable> {
         self.inner.memory.defragment().await?;
         self.components()?.consensus.reclaim_disk_space().await
     }
 
     /// Waits until this replica has freed the history that compactions have dropped, or is stopping.
-    #[doc(hidden)]
     pub async fn wait_for_physical_compaction(&self) {
         let is_freeing = || {
             let has_history = self

@@ -29,13 +29,11 @@ pub enum ReportError {
 
 impl Replica {
     /// Sets where peers' requests for this replica's report go. Only the first call counts.
-    #[doc(hidden)]
     pub fn serve_reports(&self, requests: mpsc::Sender<oneshot::Sender<Vec<u8>>>) {
         self.inner().reporter.set(requests);
     }
 
     /// Requests the report of another member, over a connection that nothing else uses.
-    #[doc(hidden)]
     #[must_use]
     pub fn report_of<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<Vec<u8>, ReportError>> {
         Box::pin(async move {
@@ -61,7 +59,6 @@ impl Replica {
     }
 
     /// Subscribes to the last leader change that this replica saw.
-    #[doc(hidden)]
     #[must_use]
     pub fn leader_changes(&self) -> watch::Receiver<Option<LeaderChange>> {
         self.inner().last_change.subscribe()

@@ -201,7 +201,6 @@ impl Replica {
     }
 
     /// Adds the warnings of the embedding program to the status. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_program_warnings(&self, warnings: Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>) {
         let _ = self.inner().program_warnings.set(warnings);
     }
@@ -334,7 +333,6 @@ impl Replica {
     }
 
     /// Sets the function that counts the etcd watches on this replica. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_kv_watch_counter(&self, count: Box<dyn Fn() -> usize + Send + Sync>) {
         let _ = self.inner().kv_watch_counter.set(count);
     }

@@ -25,7 +25,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 impl Replica {
     /// Like [`Self::propose`], but the command is appended in `term` or not at all. One that `frees_space` is
     /// accepted near the memory limit, even if it also adds a little.
-    #[doc(hidden)]
     pub fn propose_in_term<'a>(
         &'a self,
         command: &'a Command,
@@ -43,7 +42,6 @@ impl Replica {
 
     /// Like [`Self::propose_in_term`], for commands whose order matters. `until_queued` is dropped once no later
     /// command can overtake this one. Returns `None` if Raft takes no entries just now, although the term goes on.
-    #[doc(hidden)]
     pub fn propose_once_in_term<'a>(
         &'a self,
         command: &'a Command,
@@ -56,7 +54,6 @@ impl Replica {
     }
 
     /// Whether the membership has a voter that could lead a later term instead of this replica.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_other_voter(&self) -> bool {
         self.components()

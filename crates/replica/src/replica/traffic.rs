@@ -7,7 +7,6 @@ use crate::consensus::liveness::peer_table::LinkTotals;
 
 impl Replica {
     /// The bytes that this replica has sent to its peers, and those that it has received.
-    #[doc(hidden)]
     #[must_use]
     pub fn peer_bytes(&self) -> (u64, u64) {
         let traffic = &self.inner.peer_table.traffic;
@@ -15,14 +14,12 @@ impl Replica {
     }
 
     /// What the liveness link to `peer` has measured.
-    #[doc(hidden)]
     #[must_use]
     pub fn link_totals(&self, peer: NodeId) -> LinkTotals {
         self.inner.peer_table.totals(peer)
     }
 
     /// The writes of this replica's etcd clients that wait for their outcome.
-    #[doc(hidden)]
     #[must_use]
     pub fn pending_writes(&self) -> usize {
         self.components()

@@ -24,14 +24,12 @@ impl Replica {
     }
 
     /// Whether this replica has a leader, as its status and metrics report.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.working_leadership().leader.is_some()
     }
 
     /// Waits through a failover. Returns true once this replica has a leader, and false once it has lost it.
-    #[doc(hidden)]
     pub async fn wait_for_leader_or_loss(&self) -> bool {
         let (mut leadership, mut lost) = (self.leadership(), self.leader_lost());
         loop {

@@ -88,7 +88,6 @@ impl WatchRegistry {
 
 impl Watcher {
     /// Marks a watcher that no client of a follower waits for. It may get changes a few milliseconds later.
-    #[doc(hidden)]
     pub fn set_background(&mut self) {
         self.demand = None;
     }

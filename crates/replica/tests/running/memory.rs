@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use quorate_coordinator::{AllocId, CreateDatabase, DropDatabase};
 use quorate_kv::{KvCommand, KvOp, KvPut, KvRange, KvTxn};
 use quorate_machine::{Command, RequestId};
-use quorate_replica::{ProcessMemory, Profile, Replica, ReplicaInternals};
+use quorate_replica::{ProcessMemory, Profile, Replica};
 use quorate_types::ClientId;
 use quorate_wait::Wait;
 

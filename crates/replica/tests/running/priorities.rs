@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_replica::{Profile, Replica, ReplicaConfig, ReplicaInternals};
+use quorate_replica::{Profile, Replica, ReplicaConfig};
 use quorate_store::MemoryDisk;
 use quorate_test_network::TestNetwork;
 use quorate_types::Term;

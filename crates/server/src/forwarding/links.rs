@@ -11,7 +11,7 @@ use hyper::body::Bytes;
 use parking_lot::Mutex;
 use quorate_host::http2::FORWARDING;
 use quorate_host::{BoxFuture, KeepaliveStream};
-use quorate_replica::{Replica, ReplicaInternals};
+use quorate_replica::Replica;
 use quorate_types::NodeId;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

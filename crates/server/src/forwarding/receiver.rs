@@ -11,7 +11,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_host::http2::FORWARDING;
 use quorate_host::{KeepaliveStream, PING_TIMEOUT_OFF, Stream};
-use quorate_replica::{Replica, ReplicaInternals};
+use quorate_replica::Replica;
 use quorate_types::{Member, NodeId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;

@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::ops::{Deref, RangeBounds};
+use std::ops::Deref;
 
 use bytes::Bytes;
 use triomphe::ThinArc;
@@ -25,11 +25,6 @@ impl SharedKey {
         } else {
             Bytes::from_owner(self.clone())
         }
-    }
-
-    /// A part of the key, like [`Bytes::slice`]. Programs of 0.2.0 got keys as [`Bytes`].
-    pub fn slice(&self, range: impl RangeBounds<usize>) -> Bytes {
-        self.to_bytes().slice(range)
     }
 }
 

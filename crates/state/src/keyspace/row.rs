@@ -129,13 +129,6 @@ enum OneOrMany {
     Many(Box<[Change]>),
 }
 
-impl ChangeList {
-    /// The changes, like [`Vec::as_slice`]. Programs of 0.2.0 got them as a [`Vec`].
-    pub fn as_slice(&self) -> &[Change] {
-        self
-    }
-}
-
 impl From<Vec<Change>> for ChangeList {
     fn from(changes: Vec<Change>) -> Self {
         Self(match changes.try_into() {

@@ -10,9 +10,6 @@ mod recorder;
 mod scenario;
 
 pub use scenario::{Scenario, Transcript};
-// Deprecated names.
-#[doc(hidden)]
-pub use {Scenario as Part, Transcript as Story, keep_lease_alive as keep, run_scenario as tell};
 
 /// Whether the `etcd-client` feature is enabled.
 pub const IS_BUILT: bool = cfg!(feature = "etcd-client");

@@ -22,10 +22,6 @@ pub enum HolderStatus {
     Holds,
 }
 
-// Deprecated name.
-#[doc(hidden)]
-pub use HolderStatus as Standing;
-
 /// Tracks which workers believe that they hold each assignment.
 #[derive(Debug, Clone)]
 pub struct Holders<W> {

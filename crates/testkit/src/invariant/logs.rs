@@ -29,10 +29,6 @@ pub struct LogSummary {
     pub last: Option<Position>,
 }
 
-/// The former name of [`LogSummary`].
-#[deprecated(since = "0.3.0", note = "renamed to `LogSummary`")]
-pub type LogSeen = LogSummary;
-
 /// An entry's content digest, and the previous entry's position if it is known.
 #[derive(Debug, Clone, Copy)]
 struct Entry {

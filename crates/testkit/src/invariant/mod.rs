@@ -4,13 +4,9 @@
 //! the checker describes any violation. Checkers do no I/O, so they serve both the simulation and tests with
 //! real processes. Reads and writes of keys are checked by [`crate::checker`].
 
-#[doc(hidden)]
-mod deprecated;
 pub mod holders;
 pub mod logs;
 pub mod rows;
 pub mod timestamps;
 pub mod unique_ids;
 pub mod watches;
-
-pub use deprecated::*;

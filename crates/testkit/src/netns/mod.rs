@@ -22,13 +22,3 @@ pub use cluster::{CLIENT_PORT, LIVENESS_PORT, NetnsCluster, NetnsConfig, PEER_PO
 pub use formed::FormedCluster;
 pub use network::{Network, unavailable};
 pub use rule::{Location, Ports, Rule};
-// Deprecated names.
-#[doc(hidden)]
-pub use {FormedCluster as Whole, Location as Place};
-
-/// The former name of [`NetnsCluster`].
-#[deprecated(since = "0.3.0", note = "renamed to `NetnsCluster`")]
-pub type Group = NetnsCluster;
-/// The former name of [`NetnsConfig`].
-#[deprecated(since = "0.3.0", note = "renamed to `NetnsConfig`")]
-pub type Plan = NetnsConfig;

@@ -57,10 +57,6 @@ pub struct RecordedWatch {
     pub complete: bool,
 }
 
-// Deprecated names.
-#[doc(hidden)]
-pub use {CallOutcome as Told, RecordedWatch as Watched};
-
 /// Returns a response's header.
 #[must_use]
 pub fn header(response: &Response) -> Option<&ResponseHeader> {

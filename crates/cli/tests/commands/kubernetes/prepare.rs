@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use quorate::MemberName;
-use quorate::recovery::Recovery;
+use quorate::unstable::recovery::Recovery;
 use serde_json::{Value, json};
 
 use crate::test_cluster::{CommandOutput, TestCluster, quorate, run};

@@ -20,7 +20,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_coordinator::{CLIENT_PROCESS_CAPACITY, LeaseId, PROCESS_CAPACITY};
 use quorate_host::{Connection, EndReason};
-use quorate_replica::{ChangeReason, Replica, ReplicaInternals};
+use quorate_replica::{ChangeReason, Replica};
 use quorate_server::Lifecycle;
 use quorate_types::Term;
 use tokio::runtime::Handle;

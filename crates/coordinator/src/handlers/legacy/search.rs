@@ -5,8 +5,6 @@
 //! Workers also die by chance or of a bad release. So a crash is evidence against an item only if the worker is a
 //! witness: it has run other items for much longer than this one ever survives.
 
-#![allow(deprecated)]
-
 use quorate_state::Scope;
 
 use super::search_delays::{Evidence, INTERRUPTIONS_MAX, add_crash};

@@ -1,7 +1,5 @@
 //! What a crash does to an item at feature level 13.
 
-#![allow(deprecated)]
-
 use crate::work::failure::{Failure, after, backoff_end, elapsed_ms, proof_ms};
 use crate::work::state::{ATTEMPTS_MAX, WorkState};
 
