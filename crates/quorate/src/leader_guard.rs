@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use quorate_host::request::{Fact, note};
+use quorate_kv::KvTxn;
 use quorate_machine::{Command, Outcome};
 use quorate_replica::{Leadership, Unavailable};
 use quorate_state::feature::FEATURE_LEVEL_FIRST;
@@ -18,12 +18,11 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::cancellation::uninterrupted;
 use crate::health::closures::{BUDGET_DEFAULT, Origin};
 use crate::store::error::StoreError;
 use crate::store::handle::{KeyStore, TIMEOUT};
 use crate::store::pipeline::Pipeline;
-use crate::store::txn::{Txn, revision_of};
+use crate::store::txn::as_root;
 use crate::yielding::yield_before_error;
 
 const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -45,11 +44,9 @@ pub(crate) struct LeaderContext {
 impl LeaderContext {
     /// `method` names the call or task in errors and metrics.
     pub(crate) fn guard(&self, term: Term, method: &str) -> LeaderGuard {
-        let mut context = self.clone();
-        context.store.leader_term = Some(term);
         LeaderGuard {
             term,
-            context,
+            context: self.clone(),
             origin: Origin::new(method),
             was_unconfirmed: Arc::default(),
         }
@@ -113,35 +110,9 @@ impl LeaderGuard {
         &self.context.store
     }
 
-    /// Commits a transaction in this term or not at all, so no later leader is surprised by it. Returns the
-    /// store's revision. After a success or a conflict, it waits until the views are current.
-    #[doc(hidden)]
-    pub async fn txn(&self, txn: Txn) -> Result<u64, StoreError> {
-        let commit = pin!(async {
-            let frees_space = !txn.has_put();
-            if !frees_space {
-                self.store().check_quota(&txn)?;
-            }
-            uninterrupted(Box::pin(self.commit(txn, frees_space))).await
-        });
-        yield_before_error(commit).await
-    }
-
-    pub(crate) async fn commit(&self, txn: Txn, frees_space: bool) -> Result<u64, StoreError> {
-        self.store().wait_for_barrier().await;
-        self.store().warn_of_dropped_fields(&txn);
-        self.store().health.note_keys(txn.written_keys());
-        note(Fact::Writes);
-        let conflicts = txn.conflicts();
-        let outcome = self.propose(&txn.build()?, frees_space).await?;
-        // The outcome stands even if the term ends meanwhile.
-        let _ = self.wait_for_views().await;
-        revision_of(outcome, &conflicts)
-    }
-
     /// Commits an empty entry, and so waits until every entry that Raft already has is applied.
     pub(crate) async fn flush(&self) -> Result<(), StoreError> {
-        match self.propose(&Txn::new().build()?, true).await {
+        match self.propose(&as_root(KvTxn::default().into()), true).await {
             // The caller has written nothing.
             Err(StoreError::OutcomeUnknown) => Err(StoreError::unavailable(Unavailable::TimedOut)),
             result => result.map(drop),

@@ -18,7 +18,7 @@ use crate::store::handle::TIMEOUT;
 use crate::store::pipeline::Chain;
 use crate::store::proposal::{Growth, Proposal};
 use crate::store::transaction::Transaction;
-use crate::store::txn::revision_of;
+use crate::store::txn::check_applied;
 
 const IDS_PER_RESERVATION: u64 = 4_096;
 
@@ -27,15 +27,6 @@ pub(crate) type OnCommit = Arc<dyn Fn() + Send + Sync>;
 
 /// Returns whether its writes are to be committed.
 pub(crate) type Body<'a> = &'a mut (dyn FnMut(&mut Transaction<'_>) -> bool + Send);
-
-/// Which of this replica's other writes may be in flight while a closure runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Overlap {
-    Any,
-    /// Only those of a `Txn`.
-    DirectWrites,
-    Nothing,
-}
 
 /// A run of a closure that has not been proposed yet. No other closure runs until it is proposed or dropped.
 pub(crate) struct Run {
@@ -64,20 +55,18 @@ pub(crate) enum Commit {
 /// What must happen before a closure can run.
 enum Preparation {
     FinishChain,
-    FinishAllWrites,
     ReserveIds(u64),
 }
 
 impl LeaderGuard {
-    /// Runs the closure when its turn comes.
+    /// Runs the closure when its turn comes. Unless it `may_overlap`, it also waits for the commits in flight.
     pub(crate) async fn run_in_order(
         &self,
         body: Body<'_>,
         mut ticket: Ticket,
-        overlap: Overlap,
+        may_overlap: bool,
     ) -> Result<Run, StoreError> {
         let budget = self.transaction_budget();
-        let mut must_hold_writes = overlap == Overlap::Nothing;
         loop {
             let turn = ticket
                 .turn(stuck_after(budget).max(TIMEOUT))
@@ -88,14 +77,7 @@ impl LeaderGuard {
             }
             self.pipeline().enter(self.term());
 
-            if must_hold_writes {
-                must_hold_writes = false;
-                ticket.hold_direct_writes(&turn);
-                self.prepare(turn, Preparation::FinishAllWrites).await?;
-                continue;
-            }
-
-            let open_chain = self.pipeline().open_chain().filter(|_| overlap == Overlap::Any);
+            let open_chain = self.pipeline().open_chain().filter(|_| may_overlap);
             let has_joined = open_chain.is_some();
             let chain = match open_chain {
                 Some(chain) => Some(chain),
@@ -186,12 +168,10 @@ impl LeaderGuard {
     }
 
     async fn carry_out(&self, preparation: Preparation) -> Result<(), StoreError> {
-        let chain_ended = self.pipeline().chain_ended();
         match preparation {
-            Preparation::FinishChain => chain_ended.await,
-            Preparation::FinishAllWrites => {
+            Preparation::FinishChain => {
+                let chain_ended = self.pipeline().chain_ended();
                 chain_ended.await;
-                self.flush().await?;
             }
             Preparation::ReserveIds(count) => {
                 let ids = self.ids(count).await?;
@@ -230,7 +210,7 @@ impl LeaderGuard {
                 .propose_once(&command, growth == Growth::Nothing, until_queued)
                 .await
             {
-                Ok(Some(outcome)) => revision_of(outcome, &[]).map(|_| Commit::Applied),
+                Ok(Some(outcome)) => check_applied(outcome).map(|()| Commit::Applied),
                 Ok(None) => Ok(Commit::NotAppended),
                 Err(error) => Err(error),
             };

@@ -9,14 +9,14 @@ use tokio::time::Instant;
 
 use crate::cancellation::uninterrupted;
 use crate::leader_guard::LeaderGuard;
-use crate::leader_run::{Body, Commit, OnCommit, Overlap};
+use crate::leader_run::{Body, Commit, OnCommit};
 use crate::queue::methods::Method;
 use crate::store::error::StoreError;
 use crate::store::handle::TIMEOUT;
 use crate::store::transaction::Transaction;
 use crate::yielding::yield_before_error;
 
-/// After these, a closure runs while no other write of this replica is in flight, so that none can starve it.
+/// After these, a closure runs while no other transaction is in flight, so that none can starve it.
 const OVERLAPPING_RUNS_MAX: u32 = 2;
 
 /// What a call adds to its transaction.
@@ -35,7 +35,7 @@ impl LeaderGuard {
     /// - An error or a panic discards the writes. Like any result, it reaches the caller only after the cluster has
     ///   confirmed everything that the closure read.
     ///
-    /// Afterwards the views have the writes. It fails with [`StoreError::Conflict`] only if etcd clients or other replicas
+    /// Afterwards the views have the writes. It fails with [`StoreError::Conflict`] only if etcd clients
     /// keep changing what the closure reads for ten seconds. If the future is dropped, the transaction may still commit.
     ///
     /// ```no_run
@@ -56,7 +56,6 @@ impl LeaderGuard {
     }
 
     /// Like [`Self::transact`], for a closure with an error type of its own.
-    #[doc(hidden)]
     pub async fn try_transact<T: Send, E: From<StoreError> + Send>(
         &self,
         body: impl FnMut(&mut Transaction<'_>) -> Result<T, E> + Send,
@@ -96,21 +95,14 @@ impl LeaderGuard {
         Box::pin(async move {
             let (deadline, on_commit) = call.map(|call| (call.deadline, call.on_commit)).unzip();
             let (queue, retry_until) = (&self.store().health.queue, Instant::now() + TIMEOUT);
-            let earlier_direct_writes = queue.direct_writes();
             let (mut conflicts, mut was_rejected) = (0, false);
             loop {
                 let is_starving = conflicts >= OVERLAPPING_RUNS_MAX;
-                let overlap = if is_starving && queue.direct_writes() > earlier_direct_writes {
-                    Overlap::Nothing
-                } else if is_starving || was_rejected {
-                    Overlap::DirectWrites
-                } else {
-                    Overlap::Any
-                };
+                let may_overlap = !is_starving && !was_rejected;
                 let run = async {
                     self.wait_for_formation(retry_until).await?;
                     let ticket = queue.enter(method, deadline).map_err(StoreError::no_turn)?;
-                    self.run_in_order(body, ticket, overlap).await
+                    self.run_in_order(body, ticket, may_overlap).await
                 };
                 let run = tokio::select! {
                     biased;

@@ -187,8 +187,6 @@ pub use store::read_tables::ReadTables;
 pub use store::snapshot::Snapshot;
 pub use store::table::{Row, Table};
 pub use store::transaction::Transaction;
-#[doc(hidden)]
-pub use store::txn::Txn;
 pub use store::view::{View, ViewWatch};
 pub use store::watch::{RowChange, TableWatch};
 pub use testing::coordinator::TestCoordinator;

@@ -271,7 +271,6 @@ impl StartOptions {
             let etcd = etcd.into_axum_router().reset_fallback();
             let routes = services.routes.into_axum_router().merge(etcd);
             let store = KeyStore {
-                leader_term: None,
                 replica: replica.clone(),
                 stopped: lifecycle.stopping.clone(),
                 draining: lifecycle.stopping.child_token(),

@@ -1,9 +1,11 @@
 //! A program that writes as the leader, and goes on trying after it has been deposed.
 
 use std::cell::RefCell;
+use std::time::Duration;
 
-use quorate::{Coordinator, LeaderGuard, StoreError, Table, Txn};
-use tokio::time::sleep;
+use quorate::{Coordinator, LeaderGuard, StoreError, Table, unstable};
+use quorate_kv::{KvOp, KvPut, KvTxn};
+use tokio::time::{Instant, sleep};
 
 use super::{now, random_ms, recovery_deadline};
 use crate::oracle::Oracle;
@@ -21,10 +23,8 @@ pub(crate) async fn leader_writes(name: &str, coordinator: &Coordinator, oracle:
             sleep(random_ms(1, 400)).await;
             let latest = Vec::from_iter(guards.borrow().iter().rev().take(2).cloned());
             for guard in latest {
-                let (token, must_succeed) = (guard.token(), now() >= recovery_deadline());
-                let result = guard
-                    .txn(Txn::new().put(TERMS, &format!("{token:020}"), &token))
-                    .await;
+                let must_succeed = now() >= recovery_deadline();
+                let result = write_in_term(coordinator, &guard).await;
                 if let Err(error) = result
                     && must_succeed
                     && guard.is_valid()
@@ -43,6 +43,16 @@ pub(crate) async fn leader_writes(name: &str, coordinator: &Coordinator, oracle:
         std::future::pending::<()>().await;
     };
     tokio::join!(collect, write);
+}
+
+/// Proposes as `transact` does, but without its local check of the term, which would hide a fault in Raft's.
+async fn write_in_term(coordinator: &Coordinator, guard: &LeaderGuard) -> Result<(), String> {
+    let put = KvPut { key: format!("/tables/terms/{:020}", guard.token()).into(), value: guard.token().to_string().into(), ..KvPut::default() };
+    let command = KvTxn { success: vec![KvOp::Put(put)], ..KvTxn::default() }.into();
+    let deadline = Instant::now() + Duration::from_secs(10);
+    let proposed = unstable::replica(coordinator).propose_in_term(&command, guard.term(), false, deadline);
+    let outcome = proposed.await.map_err(|why| why.to_string())?.outcome;
+    outcome.map(drop).map_err(|why| why.to_string())
 }
 
 fn late_term(coordinator: &Coordinator) -> Result<Option<u64>, StoreError> {

@@ -1,8 +1,8 @@
 //! What the program's views, tasks and calls have recorded on this replica.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use quorate_machine::StateImage;
@@ -31,8 +31,6 @@ pub(crate) struct Health {
     pub(crate) queue: Arc<Queue>,
     pub(crate) methods: Methods,
     pub(crate) closures: Closures,
-    /// Logs the first write through a leader's store that has outlasted its term.
-    pub(crate) late_write_warning: Once,
     /// Cancelled when the program first writes or watches keys by which a restore would not recognize it.
     pub(crate) used_raw_table: CancellationToken,
 }
@@ -109,7 +107,6 @@ impl Health {
             queue: Arc::default(),
             methods: Methods::default(),
             closures: Closures::default(),
-            late_write_warning: Once::new(),
             used_raw_table: CancellationToken::new(),
         }
     }

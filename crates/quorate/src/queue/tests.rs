@@ -168,21 +168,6 @@ async fn a_waiter_that_responds_slowly_gets_a_turn_in_a_queue_that_is_never_empt
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_barrier_ends_when_its_transaction_is_no_longer_polled() {
-    let Leader { queue, method, .. } = Leader::start();
-    let mut ticket = queue.enter(&method, None).unwrap();
-    let turn = ticket.turn(TIMEOUT).await.unwrap();
-    assert!(queue.begin_direct_write().is_none());
-    ticket.hold_direct_writes(&turn);
-    let barrier = queue.begin_direct_write().unwrap();
-    sleep(ms(1_000)).await;
-    assert!(!barrier.is_cancelled());
-    drop(turn);
-    sleep(ms(100)).await;
-    assert!(barrier.is_cancelled() && queue.begin_direct_write().is_none());
-}
-
 #[test]
 fn clients_cannot_create_series_without_end() {
     let methods = Methods::default();

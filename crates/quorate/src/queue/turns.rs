@@ -13,7 +13,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::methods::Method;
 
@@ -47,9 +46,6 @@ struct State {
     /// The total time in closures, and its value when a call last yielded.
     busy: Duration,
     busy_at_yield: Duration,
-    /// Direct writes, which have no closure and take no turn, wait until this is cancelled.
-    barrier: Option<CancellationToken>,
-    direct_writes: u64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -71,8 +67,6 @@ struct Waiter {
     wake: Arc<Notify>,
     expected_run: Duration,
     offer_ttl: Duration,
-    /// It is kept here, so that a skipped waiter holds back no write.
-    barrier: Option<DropGuard>,
 }
 
 /// Why a transaction gets no turn.
@@ -114,7 +108,6 @@ impl State {
             wake: Arc::clone(&ticket.wake),
             expected_run: ticket.expected_run,
             offer_ttl: ticket.offer_ttl,
-            barrier: None,
         };
         self.waiters.insert(ticket.number, waiter);
     }
@@ -217,18 +210,6 @@ impl Queue {
         }
         self.offer(state);
     }
-
-    /// Counts a direct write. Returns the barrier for which it must wait, if any. It waits for no later one.
-    pub(crate) fn begin_direct_write(&self) -> Option<CancellationToken> {
-        let mut state = self.state();
-        state.direct_writes += 1;
-        state.barrier.take_if(|barrier| barrier.is_cancelled());
-        state.barrier.clone()
-    }
-
-    pub(crate) fn direct_writes(&self) -> u64 {
-        self.state().direct_writes
-    }
 }
 
 impl Ticket {
@@ -299,19 +280,6 @@ impl Ticket {
     pub(crate) fn record_run(&self, took: Duration) {
         self.method.stats().record_run(took);
         self.queue.state().busy += took;
-    }
-
-    /// Holds back new direct writes until this ticket is dropped or skipped.
-    pub(crate) fn hold_direct_writes(&self, _own: &Turn) {
-        let (mut state, barrier) = (self.queue.state(), CancellationToken::new());
-        let waiter = state
-            .waiters
-            .get_mut(&self.number)
-            .expect("no waiter is skipped during a turn");
-        waiter.barrier = Some(barrier.clone().drop_guard());
-        // A needless skip would now cost a whole run.
-        waiter.offer_ttl = OFFER_TTL_MAX;
-        state.barrier = Some(barrier);
     }
 }
 

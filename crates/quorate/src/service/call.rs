@@ -1,7 +1,6 @@
 //! [`Call`], through which the handler of a leader service writes.
 
 use std::fmt;
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,13 +11,10 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::responses::Slot;
-use crate::cancellation::uninterrupted;
 use crate::leader_guard::LeaderGuard;
 use crate::leader_transact::CallOptions;
 use crate::store::error::StoreError;
 use crate::store::transaction::Transaction;
-use crate::store::txn::Txn;
-use crate::yielding::yield_before_error;
 
 /// For a caller without a deadline. No caller gets more, so this bounds the queue of transactions.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -80,17 +76,6 @@ impl Call {
             .await
     }
 
-    /// Commits `txn` as [`LeaderGuard::txn`] does, and returns `response`, which the handler must return as it is.
-    ///
-    /// If the call has a request id, the same transaction stores the response. A resent call then gets it from
-    /// any later leader, and the handler does not run again. A call commits once; after
-    /// [`StoreError::Conflict`] it may try again.
-    #[doc(hidden)]
-    pub async fn commit<M: Message>(&self, txn: Txn, response: M) -> Result<Response<M>, StoreError> {
-        yield_before_error(pin!(self.commit_encoded(txn, response.encode_to_vec()))).await?;
-        Ok(Response::new(response))
-    }
-
     async fn lock_uncommitted(&self) -> Result<OwnedMutexGuard<CallState>, StoreError> {
         let misuse = || StoreError::Invalid("a call can commit only once, and before it responds".to_owned());
         let state = self.state.upgrade().ok_or_else(misuse)?.lock_owned().await;
@@ -98,34 +83,6 @@ impl Call {
             return Err(misuse());
         }
         Ok(state)
-    }
-
-    async fn commit_encoded(&self, txn: Txn, response: Vec<u8>) -> Result<u64, StoreError> {
-        let state = self.lock_uncommitted().await?;
-        // A call that frees space must work in a full store, although its response takes some.
-        let frees_space = txn.only_deletes();
-        if !frees_space {
-            self.leader.store().check_quota(&txn)?;
-        }
-        let txn = match &state.slot {
-            Some(slot) => slot.with_response(txn, response),
-            None => txn,
-        };
-        let leader = self.leader.clone();
-        // A task of its own keeps the slot locked until the write is decided, even if the caller leaves.
-        let commit = Box::pin(async move {
-            let result = leader.commit(txn, frees_space).await;
-            state
-                .may_have_committed
-                .store(matches!(result, Ok(_) | Err(StoreError::OutcomeUnknown)), Relaxed);
-            if result == Err(StoreError::OutcomeUnknown) && state.slot.is_some() {
-                leader.settle().await;
-            }
-            result
-        });
-        uninterrupted(async { tokio::spawn(quorate_host::request::inherit(commit)).await })
-            .await
-            .unwrap_or(Err(StoreError::OutcomeUnknown))
     }
 }
 

@@ -24,7 +24,6 @@ use crate::store::snapshot::Snapshot;
 use crate::store::sweep::sweep;
 use crate::store::table::Table;
 use crate::store::transaction::Transaction;
-use crate::store::txn::Txn;
 
 const RESPONSES: Table<Vec<u8>> = Table::raw("/quorate/responses/");
 /// A slot is deleted after one to two of these without a write. Clients resend for at most a minute.
@@ -157,21 +156,13 @@ impl Slot {
         }
     }
 
-    pub(super) fn with_response(&self, txn: Txn, message: Vec<u8>) -> Txn {
-        txn.put(RESPONSES, &self.key, &self.encode(message))
-    }
-
     pub(super) fn put_response(&self, tx: &mut Transaction<'_>, message: Vec<u8>) {
-        tx.put_response(RESPONSES.stored_key(&self.key), self.encode(message));
-    }
-
-    fn encode(&self, message: Vec<u8>) -> Vec<u8> {
         let stored = StoredResponse {
             sequence: self.sequence,
             method: self.method.clone(),
             message,
         };
-        stored.encode_to_vec()
+        tx.put_response(RESPONSES.stored_key(&self.key), stored.encode_to_vec());
     }
 }
 

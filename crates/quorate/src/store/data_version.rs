@@ -4,8 +4,8 @@ use super::error::StoreError;
 use super::handle::KeyStore;
 use super::peers::PeerState;
 use super::snapshot::Snapshot;
+use super::swap::Swap;
 use super::table::Table;
-use super::txn::Txn;
 use crate::health::reserved_keys;
 
 /// Its one row has the empty key.
@@ -33,13 +33,10 @@ impl KeyStore {
             checked.map_err(|why| {
                 StoreError::Invalid(format!("cannot raise the data version to {version}: {why}"))
             })?;
-            let txn = match &row {
-                Some(row) => Txn::new().if_unchanged(DATA_VERSION, row),
-                None => Txn::new().if_absent(DATA_VERSION, ""),
-            };
-            match self.txn(txn.put(DATA_VERSION, "", &version)).await {
+            let raise = Swap::put(DATA_VERSION, "", row.as_ref(), &version)?;
+            match self.swap(vec![raise]).await {
                 Err(StoreError::Conflict) => {}
-                result => return result.map(|_| tracing::info!(version, "raised the data version")),
+                result => return result.map(|()| tracing::info!(version, "raised the data version")),
             }
         }
     }

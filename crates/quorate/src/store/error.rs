@@ -16,20 +16,13 @@ use crate::queue::turns::NoTurn;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// Other writers kept changing what a closure read, or a condition of a `Txn` does not hold.
-    #[error("a row has changed since it was read, or exists although it must be absent")]
+    /// Other writers kept changing what a closure read.
+    #[error("other writers kept changing the rows that the transaction read")]
     Conflict,
     /// A row exists that must be absent.
     #[error("the row {key} already exists")]
     #[non_exhaustive]
     Exists {
-        /// The whole key, as `etcdctl` shows it.
-        key: String,
-    },
-    /// A row was written or deleted that must be unchanged.
-    #[error("the row {key} has changed since it was read; read it again")]
-    #[non_exhaustive]
-    Changed {
         /// The whole key, as `etcdctl` shows it.
         key: String,
     },
@@ -121,7 +114,7 @@ impl From<StoreError> for Status {
                 let details = unknown.details().to_vec().into();
                 Self::with_details_and_metadata(unknown.code(), message, details, unknown.metadata().clone())
             }
-            StoreError::Conflict | StoreError::Changed { .. } => Self::aborted(message),
+            StoreError::Conflict => Self::aborted(message),
             StoreError::Exists { .. } => Self::already_exists(message),
             StoreError::Full(_) | StoreError::Overloaded => Self::resource_exhausted(message),
             StoreError::OverBudget { .. } => Self::failed_precondition(message),

@@ -16,6 +16,7 @@ pub(crate) mod quiet_tables;
 mod read_set;
 pub(crate) mod read_tables;
 pub(crate) mod snapshot;
+pub(crate) mod swap;
 pub(crate) mod sweep;
 pub(crate) mod table;
 pub(crate) mod transaction;

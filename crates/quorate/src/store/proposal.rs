@@ -204,18 +204,16 @@ mod tests {
     use quorate_types::Index;
 
     use super::*;
+    use crate::store::swap::{Swap, swap_command};
     use crate::store::table::Table;
-    use crate::store::txn::{Txn, revision_of};
+    use crate::store::txn::check_applied;
 
     const ROWS: Table<u64> = Table::new("rows");
     const LEVELS: [u32; 2] = [CHECKED_TXNS - 1, CHECKED_TXNS];
 
-    fn apply(machine: &mut Machine, command: &Command) -> Result<u64, StoreError> {
+    fn apply(machine: &mut Machine, command: &Command) -> Result<(), StoreError> {
         let index = Index(machine.image().applied_index().unwrap().0 + 1);
-        revision_of(
-            machine.apply(index, &command.encode(1, None)).unwrap().outcome,
-            &[],
-        )
+        check_applied(machine.apply(index, &command.encode(1, None)).unwrap().outcome)
     }
 
     /// Has the rows b, d and f.
@@ -224,11 +222,8 @@ mod tests {
         machine
             .apply(Index(0), &Command::RaiseFeatureLevel { level }.encode(1, None))
             .unwrap();
-        let rows = Txn::new()
-            .put(ROWS, "b", &1)
-            .put(ROWS, "d", &1)
-            .put(ROWS, "f", &1);
-        apply(&mut machine, &rows.build().unwrap()).unwrap();
+        let rows = ["b", "d", "f"].map(|key| Swap::put(ROWS, key, None, &1).unwrap());
+        apply(&mut machine, &swap_command(rows.into())).unwrap();
         let (snapshot, writes) = (machine.image(), Writes::new());
         (machine, PendingState { snapshot, writes })
     }

@@ -6,8 +6,8 @@ use tokio::time::sleep;
 
 use super::error::StoreError;
 use super::handle::KeyStore;
+use super::swap::Swap;
 use super::table::{Row, Table};
-use super::txn::Txn;
 
 const ROWS_PER_STEP: usize = 1_024;
 
@@ -44,14 +44,12 @@ async fn delete_where(
             .collect();
         let Some(last) = page.last() else { return Ok(()) };
         let idle = page.iter().filter(|row| is_old(row));
-        let txn = idle.fold(Txn::new(), |txn, row| {
-            txn.if_unchanged(table, row).delete(table, &row.key)
-        });
-        if txn.only_deletes() {
-            match store.txn(txn).await {
+        let deletions = Vec::from_iter(idle.map(|row| Swap::delete(table, row)));
+        if !deletions.is_empty() {
+            match store.swap(deletions).await {
                 // A client has returned. The page is read again.
                 Err(StoreError::Conflict) => continue,
-                result => _ = result?,
+                result => result?,
             }
         }
         next = format!("{}\0", last.key);

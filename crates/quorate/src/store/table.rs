@@ -19,27 +19,6 @@ pub struct Table<T> {
     unknown_fields: fn(&[u8]) -> Vec<String>,
 }
 
-/// Finds the fields that are lost when a row of one table is replaced.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct FieldCheck {
-    prefix: [&'static str; 3],
-    unknown_fields: fn(&[u8]) -> Vec<String>,
-}
-
-impl FieldCheck {
-    pub(super) fn dropped_from(self, stored_key: &str, old: &quorate_state::Row) -> Option<Problem> {
-        let fields = (self.unknown_fields)(&old.value);
-        (!fields.is_empty()).then(|| {
-            Problem::new(
-                Kind::DroppedFields,
-                &self.prefix.concat(),
-                stored_key,
-                &fields.join(", "),
-            )
-        })
-    }
-}
-
 /// A row of a [`Table`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -118,11 +97,17 @@ impl<T> Table<T> {
             })
     }
 
-    pub(super) fn field_check(self) -> FieldCheck {
-        FieldCheck {
-            prefix: self.prefix,
-            unknown_fields: self.unknown_fields,
-        }
+    /// Reports the fields that are lost when the row `old` is replaced.
+    pub(super) fn dropped_fields(self, stored_key: &str, old: &quorate_state::Row) -> Option<Problem> {
+        let fields = (self.unknown_fields)(&old.value);
+        (!fields.is_empty()).then(|| {
+            Problem::new(
+                Kind::DroppedFields,
+                &self.prefix.concat(),
+                stored_key,
+                &fields.join(", "),
+            )
+        })
     }
 
     /// Fails with the decoder's message.

@@ -213,7 +213,7 @@ impl<'a> Transaction<'a> {
         {
             self.changes
                 .dropped_fields
-                .extend(table.field_check().dropped_from(&stored_key, old));
+                .extend(table.dropped_fields(&stored_key, old));
         }
         match table.encode(key, value) {
             Ok(value) => drop(

@@ -13,8 +13,9 @@ use tokio::time::{Instant, sleep};
 use crate::health::reserved_keys::BUILDS;
 use crate::store::error::StoreError;
 use crate::store::handle::{KeyStore, TIMEOUT};
+use crate::store::swap::{Swap, swap_command};
 use crate::store::table::Table;
-use crate::store::txn::Txn;
+use crate::store::txn::check_applied;
 
 /// The start of an executable has the linker's build id and the sizes of its segments.
 const HASHED_BYTES: u64 = 64 << 10;
@@ -38,7 +39,6 @@ fn hash_executable() -> io::Result<u64> {
 /// Ignores the quota, because each member has only one small record.
 pub(crate) async fn record(store: KeyStore, member: MemberName) {
     let build = store.health.state.borrow().build.clone().into_bytes();
-    let txn = Txn::new().put(Table::raw(BUILDS), member.as_str(), &build);
     while !store
         .read_local()
         .is_ok_and(|snapshot| snapshot.0.feature_level() > FEATURE_LEVEL_FIRST)
@@ -46,15 +46,14 @@ pub(crate) async fn record(store: KeyStore, member: MemberName) {
         sleep(RETRY_INTERVAL).await;
     }
     loop {
-        let command = txn.clone().build().expect("the record is within the limits");
-        let proposed = Box::pin(store.replica.propose_anywhere(command, Instant::now() + TIMEOUT)).await;
-        let is_recorded = match proposed.map_err(StoreError::unavailable) {
-            Ok((outcome, _)) => outcome.is_ok(),
+        let is_recorded = match write_record(&store, &member, &build).await {
+            Ok(Ok(())) => true,
             Err(StoreError::Full(_)) => false,
-            Err(_) => {
+            Ok(Err(StoreError::Conflict)) | Err(_) => {
                 sleep(RETRY_INTERVAL).await;
                 continue;
             }
+            Ok(Err(_)) => false,
         };
         // Also during an alarm, which the program may have to end by deleting rows.
         store
@@ -66,4 +65,17 @@ pub(crate) async fn record(store: KeyStore, member: MemberName) {
         }
         sleep(REJECTED_RETRY_INTERVAL).await;
     }
+}
+
+/// The inner result is the cluster's decision.
+async fn write_record(
+    store: &KeyStore,
+    member: &MemberName,
+    build: &[u8],
+) -> Result<Result<(), StoreError>, StoreError> {
+    let (table, key) = (Table::raw(BUILDS), member.as_str());
+    let old = store.get(table, key).await?;
+    let command = swap_command(vec![Swap::put(table, key, old.as_ref(), &build.to_vec())?]);
+    let proposed = Box::pin(store.replica.propose_anywhere(command, Instant::now() + TIMEOUT)).await;
+    Ok(check_applied(proposed.map_err(StoreError::unavailable)?.0))
 }

@@ -1,12 +1,12 @@
 //! What a handler learns about its caller, and what a reader without a login learns about rows.
 
-use quorate::{Caller, Table, Txn};
+use quorate::{Caller, Table};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
 use quorate_client::{Client, Credentials};
 use tonic::Response;
 
-use crate::cluster::{Cluster, LONG, NUMBERS};
+use crate::cluster::{Cluster, LONG, NUMBERS, write};
 use crate::echo;
 
 #[tokio::test]
@@ -51,8 +51,11 @@ async fn a_handler_knows_its_caller_and_the_status_hides_rows_while_authenticati
         assert_eq!(response, format!("Some({name:?}) {is_root} 127.0.0.1"));
     }
 
-    let txn = Txn::new().put(Table::new("numbers"), "secret", &"secret".to_owned());
-    cluster.at(0).store().txn(txn).await.unwrap();
+    let leader = cluster.guard().await;
+    let secret = "secret".to_owned();
+    write(&leader, |tx| tx.put(Table::new("numbers"), "secret", &secret))
+        .await
+        .unwrap();
     let shown = cluster.warning(0, "is skipped").await + &cluster.http_get(0, "/metrics").await;
     assert!(
         shown.contains("skipped_row") && !shown.contains("secret"),

@@ -28,10 +28,8 @@ async fn a_handler_whose_caller_leaves_keeps_its_lock_until_its_commit_is_decide
             let _lock = shared.0.lock().await;
             shared.1.notify_one();
             match way.as_str() {
-                "commit" => drop(call.commit(put(&way, 1), ()).await?),
                 "transact" => drop(call.transact(|tx| Ok(tx.insert(NUMBERS, &way, &1)?)).await?),
-                "leader" => drop(call.leader().txn(put(&way, 1)).await?),
-                "store" => drop(call.leader().store().txn(put(&way, 1)).await?),
+                "leader" => put(call.leader(), &way, 1).await?,
                 _ => {}
             }
             std::future::pending().await
@@ -45,8 +43,8 @@ async fn a_handler_whose_caller_leaves_keeps_its_lock_until_its_commit_is_decide
     })
     .await;
     let (store, channel) = (cluster.at(0).store(), cluster.channel(0));
-    store.txn(put("formed", 1)).await.unwrap();
-    for way in ["commit", "transact", "leader", "store", "nothing"] {
+    put(&cluster.guard().await, "formed", 1).await.unwrap();
+    for way in ["transact", "leader", "nothing"] {
         tokio::select! {
             result = call(channel.clone(), way.to_owned()) => panic!("{result:?}"),
             () = shared.1.notified() => {}

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use quorate::{
-    Builder, Coordinator, LeaderGuard, MemberConfig, MemberName, NodeId, Profile, Table, Txn, unstable,
+    Builder, Coordinator, LeaderGuard, MemberConfig, MemberName, NodeId, Profile, StoreError, Table,
+    Transaction, unstable,
 };
 use quorate_api::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 use quorate_client::Client;
@@ -126,8 +127,20 @@ impl Cluster {
     }
 }
 
-pub(crate) fn put(key: &str, value: u64) -> Txn {
-    Txn::new().put(NUMBERS, key, &value)
+/// Commits a transaction whose closure cannot fail.
+pub(crate) async fn write(
+    leader: &LeaderGuard,
+    mut change: impl FnMut(&mut Transaction<'_>) + Send,
+) -> Result<(), StoreError> {
+    let body = move |tx: &mut Transaction<'_>| {
+        change(tx);
+        Ok(())
+    };
+    leader.transact(body).await
+}
+
+pub(crate) async fn put(leader: &LeaderGuard, key: &str, value: u64) -> Result<(), StoreError> {
+    write(leader, |tx| tx.put(NUMBERS, key, &value)).await
 }
 
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {

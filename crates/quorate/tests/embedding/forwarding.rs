@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::cluster::{Cluster, LONG, WAIT, put, soon};
+use crate::cluster::{Cluster, LONG, WAIT, soon};
 use crate::echo::{self, call};
 
 fn with_header<T>(name: &'static str, value: &str, message: T) -> Request<T> {
@@ -265,7 +265,7 @@ async fn calls_that_wait_for_a_leader_share_one_budget_and_arrive_whole() {
 
 #[tokio::test]
 async fn a_call_that_was_cut_off_does_not_block_its_resend() {
-    let service = echo::service(async |call, text| Ok(call.commit(put("key", 1), text).await?));
+    let service = echo::service(async |call, text| call.transact(|_| Ok(text.clone())).await);
     let cluster = Cluster::start(1, |_, builder| builder.leader_service(service.clone())).await;
     // The path fails before the message, or between the message and the end of the request.
     for messages in [0, 1] {

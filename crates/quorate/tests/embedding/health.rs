@@ -9,7 +9,7 @@ use prost::Message;
 use prost_types::{
     DescriptorProto, FileDescriptorProto, FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto,
 };
-use quorate::{Builder, LeaderGuard, TaskError, Txn, View};
+use quorate::{Builder, LeaderGuard, TaskError, View};
 use tokio::sync::Semaphore;
 use tonic::{Code, Response};
 use tonic_reflection::pb::v1::ServerReflectionRequest;
@@ -38,7 +38,7 @@ fn with_view(builder: Builder, has_bug: bool) -> Builder {
 async fn a_view_that_panics_everywhere_names_its_row_and_causes_no_election() {
     let cluster = Cluster::start(3, |_, builder| with_view(builder, true)).await;
     let leader = cluster.guard().await;
-    let write = async { soon(leader.txn(put("bad", 13))).await.unwrap() };
+    let write = async { soon(put(&leader, "bad", 13)).await.unwrap() };
     // Longer than the timeout for a stalled view.
     tokio::join!(cluster.assert_no_transfer(Duration::from_secs(7)), write);
     let want = "health::Lucky panicked at the row /tables/numbers/bad: unlucky";
@@ -56,10 +56,9 @@ async fn a_view_that_panics_everywhere_names_its_row_and_causes_no_election() {
     let series = r#"quorate_program_problem_info{key="/tables/numbers/bad",kind="view_panic",source="embedding::health::Lucky"} 1"#;
     assert_eq!(cluster.http_get(0, "/metrics").await.matches(series).count(), 1);
 
-    let delete = Txn::new().delete(NUMBERS, "bad");
-    // Leader code is stopped, and the rest of the program can still remove the row.
-    leader.store().txn(delete.clone()).await.unwrap_err();
-    cluster.at(0).store().txn(delete).await.unwrap();
+    // Leader code is stopped, so only an etcd client can remove the row.
+    put(&leader, "bad", 12).await.unwrap_err();
+    cluster.etcd_write(&[("/tables/numbers/bad", None)]).await;
     WAIT.until("a call succeeds", async || cluster.call("").await.ok())
         .await;
 }
@@ -75,7 +74,7 @@ async fn leadership_goes_to_the_one_replica_whose_view_works() {
 #[tokio::test]
 async fn a_task_that_always_fails_is_tried_once_on_each_replica() {
     async fn oversized(leader: LeaderGuard) -> Result<(), TaskError> {
-        leader.txn(put(&"k".repeat(5_000), 1)).await?;
+        put(&leader, &"k".repeat(5_000), 1).await?;
         Ok(())
     }
     let cluster = Cluster::start(3, |_, builder| builder.leader_task(oversized)).await;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate::{Builder, NodeId, unstable};
-use quorate_api::etcdserverpb::{PutRequest, kv_client::KvClient};
+use quorate_api::etcdserverpb::request_op::Request;
+use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, kv_client::KvClient};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Status;
 
@@ -45,16 +46,46 @@ impl Cluster {
         value.expect(&series).parse().unwrap()
     }
 
-    pub(crate) async fn etcd_put(&self, key: &str, value: &str) {
-        let request = PutRequest {
-            key: key.to_owned().into(),
-            value: value.to_owned().into(),
+    /// Writes as an etcd client, which waits for no view. `None` deletes. Returns the revision.
+    pub(crate) async fn etcd_write(&self, rows: &[(&str, Option<&str>)]) -> u64 {
+        let operations = rows.iter().map(|&(key, value)| {
+            let key = key.to_owned().into();
+            let request = match value {
+                Some(value) => Request::RequestPut(PutRequest {
+                    key,
+                    value: value.to_owned().into(),
+                    ..Default::default()
+                }),
+                None => Request::RequestDeleteRange(DeleteRangeRequest {
+                    key,
+                    ..Default::default()
+                }),
+            };
+            RequestOp {
+                request: Some(request),
+            }
+        });
+        let txn = TxnRequest {
+            success: operations.collect(),
             ..Default::default()
         };
-        KvClient::new(self.channel(self.leader().await))
-            .put(request)
+        let response = KvClient::new(self.channel(self.leader().await)).txn(txn).await;
+        response
+            .unwrap()
+            .into_inner()
+            .header
+            .unwrap()
+            .revision
+            .cast_unsigned()
+    }
+
+    pub(crate) async fn etcd_put(&self, key: &str, value: &str) -> u64 {
+        self.etcd_write(&[(key, Some(value))]).await
+    }
+
+    pub(crate) async fn etcd_put_number(&self, key: &str, value: u64) -> u64 {
+        self.etcd_put(&format!("/tables/numbers/{key}"), &value.to_string())
             .await
-            .unwrap();
     }
 
     pub(crate) async fn call(&self, text: &str) -> Result<String, Status> {

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use quorate::{Builder, Command, Readiness, StoreError, Table, Txn};
+use quorate::{Builder, Command, Readiness, StoreError, Table};
 
-use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
+use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, soon};
 
 #[tokio::test]
 async fn a_leader_whose_thread_is_blocked_is_not_ready() {
@@ -33,7 +33,7 @@ async fn only_a_watch_that_requires_a_leader_fails_without_one() {
     let mut strict = store.watch(NUMBERS, 0).require_leader();
     let (changes, revision) = tokio::join!(strict.next(), async {
         cluster.transfer_to(next).await;
-        store.txn(put("a", 1)).await.unwrap()
+        cluster.etcd_put_number("a", 1).await
     });
     assert_eq!(changes.unwrap().len(), 1);
 
@@ -78,19 +78,19 @@ async fn a_watch_sleeps_through_the_writes_and_the_compaction_of_other_tables() 
     const QUIET: Table<u64> = Table::new("quiet");
     let cluster = Cluster::start(1, |_, builder| builder).await;
     let (store, wakeups) = (cluster.at(0).store(), Arc::new(Wakeups::default()));
-    let mut revision = store.txn(put("a", 0)).await.unwrap();
+    let mut revision = cluster.etcd_put_number("a", 0).await;
     let [mut watch, mut other] = [(); 2].map(|()| store.watch(QUIET, revision));
     let (mut next, waker) = (pin!(watch.next()), Waker::from(Arc::clone(&wakeups)));
     assert!(next.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     assert!(other.next().now_or_never().is_none());
     for value in 1..10 {
-        revision = store.txn(put("a", value)).await.unwrap();
+        revision = cluster.etcd_put_number("a", value).await;
     }
     WAIT.until("the revision", async || other.revision() == revision)
         .await;
     cluster.compact(revision).await;
     assert_eq!(wakeups.0.load(SeqCst), 0);
-    store.txn(Txn::new().put(QUIET, "b", &1)).await.unwrap();
+    cluster.etcd_put("/tables/quiet/b", "1").await;
     assert_eq!(other.next().await.unwrap().len(), 1);
     assert_eq!(soon(next).await.unwrap().len(), 1);
 }

@@ -4,7 +4,7 @@ use quorate::{PoolPolicy, StoreError, TestCoordinator};
 use quorate_client::Worker;
 use tokio::sync::mpsc;
 
-use crate::cluster::soon;
+use crate::cluster::{soon, write};
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_lists_items_and_finds_exact_keys() {
@@ -37,7 +37,9 @@ async fn a_snapshot_lists_items_and_finds_exact_keys() {
 #[tokio::test(start_paused = true)]
 async fn an_item_names_its_owner_and_the_token_that_it_got() {
     let coordinator = TestCoordinator::start(|builder| builder).await.unwrap();
-    coordinator.leader().put_item("pool", "a", b"", 1).await.unwrap();
+    write(coordinator.leader(), |tx| tx.put_item("pool", "a", b"", 1))
+        .await
+        .unwrap();
     let (sender, mut tokens) = mpsc::unbounded_channel();
     let worker = Worker::pool(coordinator.client(), "pool", "w").address("w:7000");
     tokio::spawn(worker.run(move |item| {

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use futures_util::FutureExt;
 use quorate::unstable::backup::LoadedBackup;
-use quorate::{Command, MemberConfig, StoreError, Table, Txn, unstable};
+use quorate::{Command, MemberConfig, StoreError, Table, unstable};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, put, soon};
+use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, soon};
 
 /// Takes an id in each way, a timestamp and the token.
 async fn counters(cluster: &Cluster) -> [u64; 5] {
@@ -83,7 +83,7 @@ async fn save(cluster: &Cluster, file: &Path) {
 async fn write(cluster: &Cluster, count: u64) -> u64 {
     let mut revision = 0;
     for value in 0..count {
-        revision = cluster.at(0).store().txn(put("a", value)).await.unwrap();
+        revision = cluster.etcd_put_number("a", value).await;
     }
     revision
 }
@@ -183,7 +183,7 @@ async fn a_backup_of_a_program_with_commands_is_raised_while_its_tables_are_empt
 #[tokio::test]
 async fn a_backup_of_a_program_with_only_raw_tables_is_raised() {
     const RAW: Table<Vec<u8>> = Table::raw("/raw/");
-    for usage in ["store", "guard", "transact", "watch"] {
+    for usage in ["transact", "watch"] {
         let cluster = Cluster::start(1, |_, builder| builder).await;
         let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
         let directory = tempfile::tempdir().unwrap();
@@ -193,10 +193,7 @@ async fn a_backup_of_a_program_with_only_raw_tables_is_raised() {
             unstable::default_bump(&LoadedBackup::read(&file).unwrap(), &[], "").is_some()
         };
         assert!(!is_raised().await);
-        let txn = Txn::new().put(RAW, "a", &vec![1]);
         match usage {
-            "store" => _ = store.txn(txn).await.unwrap(),
-            "guard" => _ = leader.txn(txn).await.unwrap(),
             "watch" => drop(store.watch(RAW, 0)),
             _ => {
                 let put = leader.transact(|tx| {

@@ -1,10 +1,10 @@
 //! A program that retries a failed call without a pause does not block its runtime.
 
-use quorate::{Command, LeaderGuard, Table, Txn};
+use quorate::{Command, LeaderGuard, Table};
 use quorate_api::v1::PoolPolicy;
 use quorate_wait::RetryLoops;
 
-use crate::cluster::{Cluster, LONG, NUMBERS, put, soon};
+use crate::cluster::{Cluster, LONG, NUMBERS, put, soon, write};
 
 const NOTHING: Command<(), ()> = Command::new("nothing");
 
@@ -12,16 +12,9 @@ async fn retry_leader_calls(loops: &mut RetryLoops, leader: &LeaderGuard) {
     let transact = || leader.transact(|tx| tx.insert(NUMBERS, "a", &1));
     let set_policy = || leader.set_pool_policy("jobs", PoolPolicy::default());
     loops.run("transact", async || transact().await).await;
-    loops.run("txn", async || leader.txn(put("a", 1)).await).await;
     loops.run("ids", async || leader.ids(1).await).await;
     loops.run("timestamp", async || leader.timestamp().await).await;
     loops.run("confirm", async || leader.confirm(LONG).await).await;
-    loops
-        .run("put_item", async || leader.put_item("jobs", "a", b"", 1).await)
-        .await;
-    loops
-        .run("delete_item", async || leader.delete_item("jobs", "a").await)
-        .await;
     loops.run("set_pool_policy", async || set_policy().await).await;
 }
 
@@ -29,7 +22,7 @@ async fn retry_leader_calls(loops: &mut RetryLoops, leader: &LeaderGuard) {
 async fn the_calls_of_a_deposed_leader_yield() {
     let cluster = Cluster::start(3, |_, builder| builder).await;
     let leader = cluster.guard().await;
-    leader.txn(put("formed", 1)).await.unwrap();
+    put(&leader, "formed", 1).await.unwrap();
     cluster.transfer_to((cluster.leader().await + 1) % 3).await;
     soon(leader.lost()).await;
     let mut loops = RetryLoops::default();
@@ -42,7 +35,7 @@ async fn the_calls_of_a_stopped_replica_yield() {
     let mut cluster = Cluster::start(1, |_, builder| builder.command(NOTHING, |_, ()| Ok(()))).await;
     let (leader, handle) = (cluster.guard().await, cluster.at(0).handle());
     let store = handle.store();
-    let revision = store.txn(put("formed", 1)).await.unwrap();
+    let revision = cluster.etcd_put_number("formed", 1).await;
     let mut rows = store.watch(NUMBERS, revision);
     let mut leader_rows = store.watch(NUMBERS, revision).require_leader();
     let mut workers = store.watch_workers("jobs");
@@ -51,9 +44,6 @@ async fn the_calls_of_a_stopped_replica_yield() {
     let mut loops = RetryLoops::default();
     retry_leader_calls(&mut loops, &leader).await;
     loops.run("read", async || store.read().await).await;
-    loops
-        .run("store().txn", async || store.txn(put("a", 1)).await)
-        .await;
     loops
         .run("raise_data_version", async || store.raise_data_version(1).await)
         .await;
@@ -70,16 +60,13 @@ async fn the_calls_of_a_stopped_replica_yield() {
 async fn the_writes_to_a_full_store_yield() {
     const BYTES: Table<Vec<u8>> = Table::raw("");
     let cluster = Cluster::start(1, |_, builder| builder.kv_quota_bytes(Some(1 << 20))).await;
-    let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
-    let filling = Txn::new().put(BYTES, "large", &vec![0; 1 << 20]);
-    leader.txn(filling).await.unwrap();
+    let leader = cluster.guard().await;
+    write(&leader, |tx| tx.put(BYTES, "large", &vec![0; 1 << 20]))
+        .await
+        .unwrap();
 
     let transact = || leader.transact(|tx| tx.insert(NUMBERS, "a", &1));
     let mut loops = RetryLoops::default();
     loops.run("transact", async || transact().await).await;
-    loops.run("txn", async || leader.txn(put("a", 1)).await).await;
-    loops
-        .run("store().txn", async || store.txn(put("a", 1)).await)
-        .await;
     loops.assert_all_yield();
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use quorate::{StoreError, Txn};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
 use quorate_client::{Client, Credentials};
@@ -26,11 +25,13 @@ async fn counting_cluster(size: usize) -> (Cluster, Arc<AtomicU64>) {
                 "overloaded" => return Err(quorate_api::overloaded(text)),
                 _ => {}
             }
-            let response = call.commit(put(&run.to_string(), run), run.to_string()).await?;
-            assert!(matches!(
-                call.commit(Txn::new(), ()).await,
-                Err(StoreError::Invalid(_))
-            ));
+            let store_run = call.transact(|tx| {
+                tx.put(NUMBERS, &run.to_string(), &run);
+                Ok(run.to_string())
+            });
+            let response = store_run.await?;
+            let again = call.transact(|_| Ok(())).await;
+            assert_eq!(again.unwrap_err().code(), Code::InvalidArgument);
             if text == "hang" {
                 std::future::pending::<()>().await;
             }
@@ -208,12 +209,12 @@ async fn a_service_needs_a_login_and_its_own_errors_are_final() {
         Code::OutOfRange
     );
     assert_eq!(call(channel, String::new()).await.unwrap(), "1");
-    cluster.at(0).store().txn(put("needs no login", 1)).await.unwrap();
+    put(&cluster.guard().await, "needs no login", 1).await.unwrap();
 }
 
 #[tokio::test]
 async fn the_response_of_an_idle_slot_is_deleted_but_not_early() {
-    let service = echo::service(async |call, text| Ok(call.commit(Txn::new(), text).await?));
+    let service = echo::service(async |call, text| call.transact(|_| Ok(text.clone())).await);
     let cluster = Cluster::start(1, |_, builder| {
         builder.own_threads(false).leader_service(service.clone())
     })
@@ -230,8 +231,8 @@ async fn the_response_of_an_idle_slot_is_deleted_but_not_early() {
             .count()
     };
     for _ in 0..2 {
-        store.txn(put("a", 1)).await.unwrap();
-        store.txn(put("a", 2)).await.unwrap();
+        put(&cluster.guard().await, "a", 1).await.unwrap();
+        put(&cluster.guard().await, "a", 2).await.unwrap();
         assert_eq!(slots(), 1);
         tokio::time::pause();
         tokio::time::advance(std::time::Duration::from_secs(300)).await;

@@ -33,12 +33,7 @@ async fn a_task_that_fails_everywhere_is_restarted_ever_later_and_passes_leaders
         seen.windows(2)
             .any(|pair| pair[0].1 == pair[1].1 && pair[1].2 - pair[0].2 >= Duration::from_millis(800))
     );
-    cluster
-        .at(0)
-        .store()
-        .txn(put("the cluster still serves", 1))
-        .await
-        .unwrap();
+    cluster.etcd_put_number("the cluster still serves", 1).await;
 }
 
 #[tokio::test]
@@ -80,7 +75,7 @@ async fn a_panic_of_the_owner_ends_its_replica_and_the_log_stays_quiet() {
     let owner = tokio::spawn(async move { panic!("as planned, with {coordinator:?}") });
     assert!(owner.await.is_err());
     soon(guard.lost()).await;
-    cluster.guard().await.txn(put("a", 1)).await.unwrap();
+    put(&cluster.guard().await, "a", 1).await.unwrap();
 
     let text = || std::fs::read_to_string(log.path()).unwrap();
     WAIT.until("the stop", async || text().contains("replica stopped"))
@@ -100,7 +95,7 @@ async fn a_blocked_runtime_causes_no_election_but_a_stuck_one_passes_leadership_
     let write = std::thread::spawn(move || {
         tokio::runtime::Runtime::new()
             .unwrap()
-            .block_on(writer.txn(put("a", 1)))
+            .block_on(put(&writer, "a", 1))
     });
     write.join().unwrap().unwrap();
     while guard.is_valid() {
@@ -108,5 +103,5 @@ async fn a_blocked_runtime_causes_no_election_but_a_stuck_one_passes_leadership_
         std::thread::sleep(Duration::from_millis(10));
     }
     assert!(started.elapsed() > Duration::from_secs(5));
-    cluster.guard().await.txn(put("a", 2)).await.unwrap();
+    put(&cluster.guard().await, "a", 2).await.unwrap();
 }

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use quorate::{LeaderGuard, StoreError, Table, Transaction, Txn, unstable};
+use quorate::{LeaderGuard, StoreError, Table, Transaction, unstable};
 use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, kv_client::KvClient};
+use quorate_kv::{KvOp, KvPut, KvTxn};
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, NUMBERS, put, soon};
+use crate::cluster::{Cluster, LONG, NUMBERS, soon, write};
 use crate::echo::{self, call};
 
 const BYTES: Table<Vec<u8>> = Table::raw("/bytes/");
@@ -36,7 +37,7 @@ async fn stored(leader: &LeaderGuard, key: &str) -> Option<u64> {
 pub(crate) async fn single_threaded() -> (Cluster, LeaderGuard) {
     let cluster = Cluster::start(1, |_, builder| builder.own_threads(false)).await;
     let leader = cluster.guard().await;
-    leader.txn(Txn::new()).await.unwrap();
+    write(&leader, |_| {}).await.unwrap();
     (cluster, leader)
 }
 
@@ -105,10 +106,11 @@ async fn concurrent_claims_take_different_rows_of_a_queue_in_the_order_of_their_
 async fn an_etcd_write_into_a_range_that_was_read_makes_the_closure_run_again() {
     let cluster = Cluster::start(1, |_, builder| builder).await;
     let (leader, mut etcd) = (cluster.guard().await, KvClient::new(cluster.channel(0)));
-    leader
-        .txn(put("b", 1).put(NUMBERS, "c", &1).put(NUMBERS, "d", &1))
-        .await
-        .unwrap();
+    write(&leader, |tx| {
+        ["b", "c", "d"].iter().for_each(|key| tx.put(NUMBERS, key, &1))
+    })
+    .await
+    .unwrap();
     let mut seen = Vec::new();
     let result = leader.transact(|tx| {
         let keys = tx.range(NUMBERS, ..).take(2).map(|row| row.unwrap().0);
@@ -252,7 +254,20 @@ async fn rows_and_pool_items_commit_together() {
         tx.put_item("pool", &count.to_string(), b"", 1);
         Ok(count)
     };
-    let (_, added) = tokio::join!(leader.txn(put("count", 6)), leader.transact(add));
+    // This write enters the log first, unseen by the closure, whose first run must then leave no item.
+    let put = KvPut {
+        key: "/tables/numbers/count".into(),
+        value: "6".into(),
+        ..KvPut::default()
+    };
+    let outside = KvTxn {
+        success: vec![KvOp::Put(put)],
+        ..KvTxn::default()
+    }
+    .into();
+    let deadline = tokio::time::Instant::now() + LONG;
+    let overtake = unstable::replica(cluster.at(0)).propose_in_term(&outside, leader.term(), false, deadline);
+    let (_, added) = tokio::join!(overtake, leader.transact(add));
     assert_eq!((added, items()), (Ok(7), vec!["7"]));
     for (weight, want) in [(u64::MAX, (Some(7), vec!["7"])), (1, (Some(8), vec!["2", "8"]))] {
         let replaced = leader.transact(|tx| {
@@ -370,35 +385,6 @@ async fn a_full_store_accepts_a_call_that_deletes() {
         )
         .await;
         assert_eq!(result.err().map(|status| status.code()), want, "{text}");
-    }
-}
-
-#[tokio::test]
-async fn a_failed_condition_names_its_row_on_request() {
-    let (_cluster, leader) = single_threaded().await;
-    leader.txn(put("a", 1)).await.unwrap();
-    let row = leader.store().get(NUMBERS, "a").await.unwrap().unwrap();
-    let named = || put("a", 2).name_conflicts().if_absent(NUMBERS, "b");
-    leader.txn(named().if_unchanged(NUMBERS, &row)).await.unwrap();
-    for (txn, code, want) in [
-        (
-            named().if_absent(NUMBERS, "a"),
-            Code::AlreadyExists,
-            "/tables/numbers/a already exists",
-        ),
-        (
-            named().if_unchanged(NUMBERS, &row),
-            Code::Aborted,
-            "/tables/numbers/a has changed",
-        ),
-    ] {
-        for result in [leader.store().txn(txn.clone()).await, leader.txn(txn).await] {
-            let status = Status::from(result.unwrap_err());
-            assert!(
-                status.code() == code && status.message().contains(want),
-                "{status}"
-            );
-        }
     }
 }
 

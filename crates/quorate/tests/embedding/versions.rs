@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::{Builder, StoreError, Table, Txn, View};
+use quorate::{Builder, Table, View};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tonic::Response;
 
-use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon};
+use crate::cluster::{Cluster, NUMBERS, WAIT, soon, write};
 use crate::echo;
 
 #[derive(Serialize, Deserialize)]
@@ -40,19 +40,19 @@ fn program<T: Serialize + DeserializeOwned + Send + 'static>(
         .version(name)
         .view(&view)
         .leader_service(service)
-        // The same decision from a watch, and through a write that is not bound to the term.
+        // The same decision from a watch.
         .leader_task(|leader| async move {
             let store = leader.store();
             let mut topics = store.watch(Table::<T>::new("topics"), store.read_local()?.revision());
             while topics.next().await?.iter().all(|change| change.new.is_some()) {}
-            store.txn(Txn::new().delete(NUMBERS, "partition")).await?;
+            write(&leader, |tx| tx.delete(NUMBERS, "partition")).await?;
             Ok(())
         })
         .leader_task(move |leader| {
             let view = view.clone();
             async move {
                 view.wait_for(|state| (*state == (0, true)).then_some(())).await;
-                leader.txn(Txn::new().delete(NUMBERS, "partition")).await?;
+                write(&leader, |tx| tx.delete(NUMBERS, "partition")).await?;
                 Ok(())
             }
         })
@@ -66,9 +66,21 @@ async fn half_upgraded() -> Cluster {
     })
     .await;
     cluster.transfer_to(0).await;
-    let txn = put("partition", 1).put(Table::new("topics"), "a", &Old::Delete);
-    cluster.at(2).store().txn(txn).await.unwrap();
+    create_topic(&cluster, r#""Delete""#).await;
     cluster
+}
+
+/// Writes the topic with its partition, once replica 2 has recorded its build.
+async fn create_topic(cluster: &Cluster, topic: &str) {
+    let store = cluster.at(2).store();
+    let record = async || store.get(Table::raw("/quorate/builds/"), "r2").await.unwrap();
+    WAIT.until("the record of the build", record).await;
+    cluster
+        .etcd_write(&[
+            ("/tables/numbers/partition", Some("1")),
+            ("/tables/topics/a", Some(topic)),
+        ])
+        .await;
 }
 
 async fn has_partition(cluster: &Cluster) -> bool {
@@ -85,8 +97,7 @@ async fn has_partition(cluster: &Cluster) -> bool {
 async fn an_old_build_leaves_a_new_variant_to_the_new_build_and_waits_for_it_until_an_override() {
     let mut cluster = half_upgraded().await;
     cluster.etcd_put("/tables/topics/typo", "{").await;
-    let txn = Txn::new().put(Table::new("topics"), "a", &New::Compact);
-    cluster.at(2).store().txn(txn).await.unwrap();
+    cluster.etcd_put("/tables/topics/a", r#""Compact""#).await;
     assert_eq!(cluster.call("").await.unwrap(), "new");
     cluster.offer_leadership(1).await;
     assert_eq!(cluster.call("").await.unwrap(), "new");
@@ -182,10 +193,6 @@ async fn the_version_rises_only_with_every_member_and_then_excludes_older_builds
     assert_eq!(cluster.call("").await.unwrap(), "0");
     cluster.offer_leadership(2).await;
     assert_eq!(cluster.call("").await.unwrap(), "0");
-    assert!(matches!(
-        cluster.at(2).store().txn(put("a", 1)).await,
-        Err(StoreError::Unavailable(_))
-    ));
 
     cluster.restart_with(0, |builder| builder.data_version(1)).await;
     assert!(
@@ -234,34 +241,22 @@ async fn a_backup_carries_the_version() {
 }
 
 #[tokio::test]
-async fn every_kind_of_update_warns_of_the_fields_that_it_drops() {
+async fn an_update_warns_of_the_fields_that_it_drops() {
     #[derive(Serialize, Deserialize)]
     struct Topic {
         size: u64,
     }
     let cluster = Cluster::start(1, |_, builder| builder).await;
     let leader = cluster.guard().await;
-    for name in ["store", "leader", "transact"] {
-        let (table, topic) = (Table::new(name), Topic { size: 2 });
-        for (stored, warns) in [(r#"{"size": 1}"#, false), (r#"{"size":1,"rack":"r"}"#, true)] {
-            cluster.etcd_put(&format!("/tables/{name}/a"), stored).await;
-            let txn = Txn::new().put(table, "a", &topic);
-            let result = match name {
-                "store" => leader.store().txn(txn).await,
-                "leader" => leader.txn(txn).await,
-                _ => {
-                    leader
-                        .transact(|tx| {
-                            tx.put(table, "a", &topic);
-                            Ok(0)
-                        })
-                        .await
-                }
-            };
-            result.unwrap();
-            let want = format!("/tables/{name}/a drops fields that this build does not know: .rack;");
-            assert_eq!(cluster.warnings(0).contains(&want), warns, "{name}");
-        }
+    for (stored, warns) in [(r#"{"size": 1}"#, false), (r#"{"size":1,"rack":"r"}"#, true)] {
+        cluster.etcd_put("/tables/topics/a", stored).await;
+        write(&leader, |tx| {
+            tx.put(Table::new("topics"), "a", &Topic { size: 2 })
+        })
+        .await
+        .unwrap();
+        let want = "/tables/topics/a drops fields that this build does not know: .rack;";
+        assert_eq!(cluster.warnings(0).contains(want), warns);
     }
 }
 
@@ -274,18 +269,10 @@ async fn a_view_and_a_watch_tell_an_undecodable_row_from_a_deletion() {
     let view = view.without_thread();
     let mut cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
     let store = cluster.at(0).store();
-    let mut watch = store.watch(
-        NUMBERS,
-        store.txn(put("a", 1).put(NUMBERS, "b", &1)).await.unwrap(),
-    );
-    store
-        .txn(
-            Txn::new()
-                .put(Table::new("numbers"), "a", &true)
-                .delete(NUMBERS, "b"),
-        )
-        .await
-        .unwrap();
+    let [a, b] = ["/tables/numbers/a", "/tables/numbers/b"];
+    let revision = cluster.etcd_write(&[(a, Some("1")), (b, Some("1"))]).await;
+    let mut watch = store.watch(NUMBERS, revision);
+    cluster.etcd_write(&[(a, Some("true")), (b, None)]).await;
     let changes = soon(watch.next()).await.unwrap();
     assert_eq!(
         [changes[0].is_deletion(), changes[1].is_deletion()],
@@ -294,12 +281,7 @@ async fn a_view_and_a_watch_tell_an_undecodable_row_from_a_deletion() {
     assert_eq!(view.read(Clone::clone).await.unwrap(), "a");
     cluster.restart_with(0, |builder| builder).await;
     assert_eq!(view.read(Clone::clone).await.unwrap(), "a");
-    cluster
-        .at(0)
-        .store()
-        .txn(Txn::new().delete(NUMBERS, "a"))
-        .await
-        .unwrap();
+    cluster.etcd_write(&[(a, None)]).await;
     assert_eq!(view.read(Clone::clone).await, None);
 }
 
@@ -318,8 +300,7 @@ async fn a_skipped_typo_does_not_excuse_an_older_row_that_a_slow_view_finds_late
         }
     })
     .await;
-    let txn = put("partition", 1).put(Table::new("topics"), "a", &New::Compact);
-    cluster.at(2).store().txn(txn).await.unwrap();
+    create_topic(&cluster, r#""Compact""#).await;
     cluster.etcd_put("/tables/others/typo", "{").await;
     cluster.warning(0, "others/typo").await;
     tokio::time::sleep(Duration::from_secs(1)).await;

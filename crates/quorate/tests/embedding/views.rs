@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use quorate::{StoreError, Table, Txn, View, unstable};
+use quorate::{StoreError, Table, View, unstable};
 use tokio::sync::mpsc;
 use tonic::Response;
 
-use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon};
+use crate::cluster::{Cluster, NUMBERS, WAIT, put, soon, write};
 use crate::echo;
 
 #[derive(Default)]
@@ -63,7 +63,7 @@ async fn tasks_and_calls_wait_for_a_slow_view_and_a_takeover_loads_nothing() {
     let next = (first + 1) % 3;
     views[next].1.is_blocked.store(true, SeqCst);
     for count in 1..=30 {
-        leader.txn(put(&count.to_string(), 1)).await.unwrap();
+        put(&leader, &count.to_string(), 1).await.unwrap();
         assert_eq!(
             views[first].0.read(|sum| *sum).await,
             count,
@@ -86,29 +86,29 @@ async fn a_view_is_rebuilt_after_a_compaction_or_a_panic_and_skips_a_bad_row() {
     let cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
     let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
     consumer.is_blocked.store(true, SeqCst);
-    let blocked_at = store.txn(put("deleted", 1_000)).await.unwrap();
+    let blocked_at = cluster.etcd_put_number("deleted", 1_000).await;
     WAIT.until("the first change", async || consumer.changes.load(SeqCst) == 1)
         .await;
-    store.txn(Txn::new().delete(NUMBERS, "deleted")).await.unwrap();
+    cluster.etcd_write(&[("/tables/numbers/deleted", None)]).await;
     // A replica keeps the last compacted changes for its watchers, up to a size.
     while store.watch(NUMBERS, blocked_at).next().await != Err(StoreError::Compacted) {
-        let txn = put("a", 1).put(Table::raw("filler"), "", &vec![0; 1 << 20]);
-        cluster.compact(store.txn(txn).await.unwrap()).await;
+        let filler = "x".repeat(1 << 20);
+        let rows = [("/tables/numbers/a", Some("1")), ("filler", Some(&*filler))];
+        cluster.compact(cluster.etcd_write(&rows).await).await;
     }
     consumer.is_blocked.store(false, SeqCst);
-    leader.txn(put("b", 2)).await.unwrap();
+    put(&leader, "b", 2).await.unwrap();
     assert_eq!(view.read(|sum| *sum).await, 3);
 
     consumer.panics_once.store(true, SeqCst);
-    leader.txn(put("b", 5)).await.unwrap();
+    put(&leader, "b", 5).await.unwrap();
     assert_eq!(view.read(|sum| *sum).await, 6);
 
-    leader
-        .txn(Txn::new().put(Table::new("numbers"), "b", &true))
+    write(&leader, |tx| tx.put(Table::new("numbers"), "b", &true))
         .await
         .unwrap();
     assert_eq!(view.read(|sum| *sum).await, 1);
-    leader.txn(put("b", 7)).await.unwrap();
+    put(&leader, "b", 7).await.unwrap();
     assert_eq!(view.read(|sum| *sum).await, 8);
 }
 
@@ -127,19 +127,21 @@ async fn the_view_of_a_replica_that_catches_up_from_a_snapshot_is_right() {
         })
         .await
     };
-    leader.txn(put("deleted", 1_000)).await.unwrap();
+    put(&leader, "deleted", 1_000).await.unwrap();
     reaches(1_000).await;
     cluster.running[follower].take().unwrap().shutdown().await;
     for value in 1..=50 {
-        let revision = leader
-            .txn(put("a", value).delete(NUMBERS, "deleted"))
-            .await
-            .unwrap();
+        let update = write(&leader, |tx| {
+            tx.put(NUMBERS, "a", &value);
+            tx.delete(NUMBERS, "deleted");
+        });
+        update.await.unwrap();
+        let revision = leader.store().read_local().unwrap().revision();
         cluster.compact(revision).await;
     }
     let replica = unstable::replica(cluster.at(cluster.leader().await));
     WAIT.until("a purged log", async || {
-        futures_util::future::try_join_all((0..100).map(|_| leader.txn(Txn::new())))
+        futures_util::future::try_join_all((0..100).map(|_| write(&leader, |_| {})))
             .await
             .unwrap();
         replica.status().purged.filter(|index| index.0 > 100)
@@ -159,7 +161,8 @@ async fn a_slow_view_is_never_older_than_a_watch_event() {
     let cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
     let store = cluster.at(0).store();
     let mut watch = store.watch(NUMBERS, 0);
-    let writes = futures_util::future::try_join_all((0..40).map(|key| store.txn(put(&key.to_string(), 1))));
+    let keys = Vec::from_iter((0..40).map(|key| key.to_string()));
+    let writes = futures_util::future::join_all(keys.iter().map(|key| cluster.etcd_put_number(key, 1)));
     let reads = async {
         let mut events = 0;
         while events < 40 {
@@ -168,11 +171,11 @@ async fn a_slow_view_is_never_older_than_a_watch_event() {
         }
     };
     let complete = soon(view.wait_for(|sum| (*sum == 40).then_some(())));
-    tokio::join!(writes, reads, complete).0.unwrap();
+    tokio::join!(writes, reads, complete);
 
     let mut changes = view.watch();
-    for (table, is_change) in [(Table::new("others"), false), (NUMBERS, true)] {
-        store.txn(Txn::new().put(table, "a", &1)).await.unwrap();
+    for (key, is_change) in [("/tables/others/a", false), ("/tables/numbers/a", true)] {
+        cluster.etcd_put(key, "1").await;
         view.read(|_| ()).await;
         assert_eq!(
             futures_util::FutureExt::now_or_never(changes.changed()).is_some(),

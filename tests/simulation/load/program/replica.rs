@@ -1,14 +1,15 @@
 //! What the program runs on a replica: its leader task, a writer that bypasses `transact`, and the checks.
 
+use quorate::unstable::replica_of_store;
 use quorate::{Builder, KeyStore, LeaderGuard, TaskError, View};
 use quorate_host::entropy;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::bad_transactions;
 use super::service::ProgramService;
 use super::tables::{self, Rows};
 use crate::clock;
-use crate::load::{random_ms, recovery_deadline};
+use crate::load::{CALL_TIMEOUT, random_ms, recovery_deadline};
 use crate::oracle::Oracle;
 use crate::phases::{self, now};
 
@@ -36,7 +37,7 @@ impl Program {
             .leader_task(move |leader| program.clone().lead(leader))
     }
 
-    /// Races two transactions with a plain write, and abandons the first of them.
+    /// Races two transactions with an etcd transaction, and abandons the first of them.
     async fn lead(self, leader: LeaderGuard) -> Result<(), TaskError> {
         let change = || {
             let random = entropy::random_u64();
@@ -44,8 +45,13 @@ impl Program {
         };
         while now() < phases::load_end() {
             let must_succeed = now() >= recovery_deadline();
-            let plain = tables::outside_write(&leader.store().read_local()?).unwrap_or_default();
-            match tokio::join!(leader.txn(plain), timeout(random_ms(0, 20), change()), change()).2 {
+            let plain = tables::outside_write(&leader.store().read_local()?)
+                .unwrap_or_default()
+                .into();
+            let deadline = Instant::now() + CALL_TIMEOUT;
+            let outside =
+                replica_of_store(leader.store()).propose_in_term(&plain, leader.term(), false, deadline);
+            match tokio::join!(outside, timeout(random_ms(0, 20), change()), change()).2 {
                 Ok(position) if self.view.read(Rows::count).await < position && leader.is_valid() => {
                     self.oracle
                         .violation("the leader's view lacks its own transaction");
@@ -71,7 +77,10 @@ impl Program {
                     .and_then(|snapshot| tables::outside_write(&snapshot))
                 {
                     // Its conditions keep the invariants, whatever its outcome.
-                    let _ = store.txn(txn).await;
+                    let deadline = Instant::now() + CALL_TIMEOUT;
+                    let _ = replica_of_store(&store)
+                        .propose_anywhere(txn.into(), deadline)
+                        .await;
                 }
                 sleep(random_ms(1, 1_500)).await;
                 if let Ok(snapshot) = store.read_local() {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{RowChange, Snapshot, StoreError, Table, Transaction, Txn, View};
+use quorate::{RowChange, Snapshot, StoreError, Table, Transaction, View};
 use quorate_host::entropy;
+use quorate_kv::{KvCompare, KvOp, KvOperand, KvPut, KvRelation, KvTxn};
 
 /// The balances add up to 0, and none is below `-CREDIT`.
 const ACCOUNTS: Table<i64> = Table::new("accounts");
@@ -102,23 +103,41 @@ pub(super) fn change(tx: &mut Transaction<'_>, random: u64) -> Result<i64, Store
 }
 
 /// A transfer or a new child, as an etcd client would write it.
-pub(super) fn outside_write(snapshot: &Snapshot) -> Option<Txn> {
+pub(super) fn outside_write(snapshot: &Snapshot) -> Option<KvTxn> {
     let random = entropy::random_u64();
     let (accounts, amount, parent) = arguments(random);
+    let mut txn = KvTxn::default();
     if !random.is_multiple_of(3) {
         let row = snapshot.get(PARENTS, &parent).ok()??;
-        return Some(Txn::new().if_unchanged(PARENTS, &row).put(
-            CHILDREN,
-            &format!("{parent}/{random}"),
-            &row.value,
-        ));
+        txn.compares
+            .push(unchanged(format!("/tables/parents/{parent}"), row.revision));
+        txn.success
+            .push(put(format!("/tables/children/{parent}/{random}"), row.value));
+        return Some(txn);
     }
-    accounts
-        .iter()
-        .zip([-amount, amount])
-        .try_fold(Txn::new(), |txn, (key, amount)| {
-            let row = snapshot.get(ACCOUNTS, key).ok()??;
-            let balance = row.value + amount;
-            (balance >= -CREDIT).then(|| txn.if_unchanged(ACCOUNTS, &row).put(ACCOUNTS, key, &balance))
-        })
+    for (account, amount) in accounts.iter().zip([-amount, amount]) {
+        let row = snapshot.get(ACCOUNTS, account).ok()??;
+        let balance = Some(row.value + amount).filter(|balance| *balance >= -CREDIT)?;
+        let key = format!("/tables/accounts/{account}");
+        txn.compares.push(unchanged(key.clone(), row.revision));
+        txn.success.push(put(key, balance));
+    }
+    Some(txn)
+}
+
+fn unchanged(key: String, revision: u64) -> KvCompare {
+    KvCompare {
+        key: key.into(),
+        range_end: Default::default(),
+        relation: KvRelation::Equal,
+        operand: KvOperand::Mod(revision.cast_signed()),
+    }
+}
+
+fn put(key: String, value: i64) -> KvOp {
+    KvOp::Put(KvPut {
+        key: key.into(),
+        value: value.to_string().into(),
+        ..KvPut::default()
+    })
 }
