@@ -270,8 +270,10 @@ async fn the_worker_announces_a_new_connection() {
         .metadata()
         .get("quorate-connection-id")
         .unwrap();
-    let mut probe = v1::ProbePathRequest::default();
-    probe.replaces = id.to_str().unwrap().parse().unwrap();
+    let probe = v1::ProbePathRequest {
+        replaces: id.to_str().unwrap().parse().unwrap(),
+        ..Default::default()
+    };
     PathsClient::new(setup.channel(0)).probe(probe).await.unwrap();
     drop(owner);
     setup.assert_moves(TTL).await;

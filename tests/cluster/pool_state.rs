@@ -29,21 +29,23 @@ const FIRST_RUN: Duration = Duration::from_secs(12);
 
 /// No field of release 0.5.0 has its default.
 fn policy() -> v1::PoolPolicy {
-    let mut policy = v1::PoolPolicy::default();
-    policy.load_deadline_ms = Some(45_000);
-    policy.move_budget_percent = Some(25);
-    policy.max_items_per_worker = Some(7);
-    policy.restart_grace_ms = Some(LONG_TTL_MS);
-    policy.standbys = Some(1);
-    policy
+    v1::PoolPolicy {
+        load_deadline_ms: Some(45_000),
+        move_budget_percent: Some(25),
+        max_items_per_worker: Some(7),
+        restart_grace_ms: Some(LONG_TTL_MS),
+        standbys: Some(1),
+        ..Default::default()
+    }
 }
 
 /// The fields that release 0.6.0 has added. The limit is above every recorded count.
 fn poison_policy() -> v1::PoolPolicy {
-    let mut policy = v1::PoolPolicy::default();
-    policy.set_aside_after_crashes = Some(9);
-    policy.prepared_updates = Some(true);
-    policy
+    v1::PoolPolicy {
+        set_aside_after_crashes: Some(9),
+        prepared_updates: Some(true),
+        ..Default::default()
+    }
 }
 
 /// Starts a strict worker that is ready at once. Aborting the task looks like a crash, because it sends no

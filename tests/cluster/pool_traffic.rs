@@ -72,8 +72,10 @@ impl PoolTraffic {
         }
         let (client, runs) = (cluster.client().unwrap(), Runs::default());
         if level >= STANDBYS_LEVEL {
-            let mut policy = v1::PoolPolicy::default();
-            policy.standbys = Some(1);
+            let policy = v1::PoolPolicy {
+                standbys: Some(1),
+                ..Default::default()
+            };
             client.pool(POOL).set_policy(policy).await.unwrap();
         }
         let mut workers = Vec::new();

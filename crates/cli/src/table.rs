@@ -80,8 +80,11 @@ mod tests {
         let mut listing = v1::ListTablesResponse::default();
         assert!(show(&listing).starts_with("data version: unreadable\n"));
 
-        let mut jobs = v1::TableSize::default();
-        (jobs.name, jobs.rows, jobs.bytes) = ("jobs".to_owned(), 2, 184);
+        let jobs = v1::TableSize {
+            name: "jobs".to_owned(),
+            rows: 2,
+            bytes: 184,
+        };
         (listing.data_version, listing.total, listing.tables) = (Some(3), 1, vec![jobs]);
         assert_eq!(
             show(&listing),

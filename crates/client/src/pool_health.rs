@@ -10,8 +10,10 @@ use crate::pool::Pool;
 impl Pool {
     /// Lists all items by key, each with its count of crashes, and whether its owner runs an earlier payload.
     pub async fn item_health(&self) -> Result<Vec<v1::PoolItemHealth>, Error> {
-        let mut request = v1::ListPoolItemHealthRequest::default();
-        request.pool.clone_from(&self.name);
+        let request = v1::ListPoolItemHealthRequest {
+            pool: self.name.clone(),
+            page: None,
+        };
         all_pages!(self.item_health_page(request).items)
             .try_collect()
             .await

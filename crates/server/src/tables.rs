@@ -23,8 +23,10 @@ pub fn data_version(image: &StateImage) -> Option<u32> {
 
 /// Visits every row, because counters in the state would cost every write of every etcd client.
 pub async fn measure(image: &StateImage, listed_max: usize) -> v1::ListTablesResponse {
-    let mut listing = v1::ListTablesResponse::default();
-    listing.data_version = data_version(image);
+    let mut listing = v1::ListTablesResponse {
+        data_version: data_version(image),
+        ..Default::default()
+    };
     let mut current_table = None;
     let rows = image.kv_rows((Included(PREFIX.as_bytes()), Unbounded));
     for (number, (key, row)) in (1_usize..).zip(rows) {
@@ -57,7 +59,8 @@ fn table_name(path: &[u8]) -> Option<&[u8]> {
 }
 
 fn empty_table(name: &[u8]) -> v1::TableSize {
-    let mut table = v1::TableSize::default();
-    table.name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]).into_owned();
-    table
+    v1::TableSize {
+        name: String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]).into_owned(),
+        ..Default::default()
+    }
 }

@@ -47,8 +47,16 @@ pub(crate) async fn leader_writes(name: &str, coordinator: &Coordinator, oracle:
 
 /// Proposes as `transact` does, but without its local check of the term, which would hide a fault in Raft's.
 async fn write_in_term(coordinator: &Coordinator, guard: &LeaderGuard) -> Result<(), String> {
-    let put = KvPut { key: format!("/tables/terms/{:020}", guard.token()).into(), value: guard.token().to_string().into(), ..KvPut::default() };
-    let command = KvTxn { success: vec![KvOp::Put(put)], ..KvTxn::default() }.into();
+    let put = KvPut {
+        key: format!("/tables/terms/{:020}", guard.token()).into(),
+        value: guard.token().to_string().into(),
+        ..KvPut::default()
+    };
+    let command = KvTxn {
+        success: vec![KvOp::Put(put)],
+        ..KvTxn::default()
+    }
+    .into();
     let deadline = Instant::now() + Duration::from_secs(10);
     let proposed = unstable::replica(coordinator).propose_in_term(&command, guard.term(), false, deadline);
     let outcome = proposed.await.map_err(|why| why.to_string())?.outcome;

@@ -154,7 +154,8 @@ async fn or_else(
 }
 
 fn replacing(connection: u64) -> v1::ProbePathRequest {
-    let mut request = v1::ProbePathRequest::default();
-    request.replaces = connection;
-    request
+    v1::ProbePathRequest {
+        replaces: connection,
+        ..Default::default()
+    }
 }

@@ -31,26 +31,29 @@ fn standbys(pool: &PoolView, key: String) -> v1::PoolItemStandbys {
     let state = pool.work_of(&key).and_then(|work| pool.work_state(work));
     let live = state.unwrap_or_default().copies.into_iter().filter_map(|copy| {
         let worker = pool.session(pool.worker(copy.worker)?.session?)?.worker;
-        let mut standby = v1::PoolStandby::default();
-        (standby.worker, standby.zone, standby.ready) = (worker.name, worker.zone, copy.ready);
-        Some(standby)
+        Some(v1::PoolStandby {
+            worker: worker.name,
+            zone: worker.zone,
+            ready: copy.ready,
+        })
     });
-    let mut item = v1::PoolItemStandbys::default();
-    (item.key, item.standbys) = (key, live.collect());
-    item
+    v1::PoolItemStandbys {
+        key,
+        standbys: live.collect(),
+    }
 }
 
 fn to_proto(policy: Policy) -> v1::PoolPolicy {
-    let mut proto = v1::PoolPolicy::default();
-    proto.load_deadline_ms = Some(policy.load_deadline_ms);
-    proto.move_budget_percent = Some(policy.move_budget_percent);
-    proto.max_items_per_worker = policy.max_items_per_worker;
-    proto.restart_grace_ms = policy.restart_grace_ms;
-    proto.standbys = Some(policy.standbys);
-    proto.set_aside_after_crashes = policy.set_aside_after_crashes;
-    // A policy that is read and written back must not need a higher feature level.
-    proto.prepared_updates = policy.prepared_updates.then_some(true);
-    proto
+    v1::PoolPolicy {
+        load_deadline_ms: Some(policy.load_deadline_ms),
+        move_budget_percent: Some(policy.move_budget_percent),
+        max_items_per_worker: policy.max_items_per_worker,
+        restart_grace_ms: policy.restart_grace_ms,
+        standbys: Some(policy.standbys),
+        set_aside_after_crashes: policy.set_aside_after_crashes,
+        // A policy that is read and written back must not need a higher feature level.
+        prepared_updates: policy.prepared_updates.then_some(true),
+    }
 }
 
 /// The feature level that a change needs.

@@ -15,10 +15,10 @@ impl Read for v1::ListPoolHealthRequest {
     }
 
     fn response(&self, image: &StateImage) -> Result<Self::Response, Rejection> {
-        let mut response = Self::Response::default();
-        response.pools = image.pools().map(|pool| info(&pool)).collect();
-        response.position = position(image);
-        Ok(response)
+        Ok(Self::Response {
+            pools: image.pools().map(|pool| info(&pool)).collect(),
+            position: position(image),
+        })
     }
 }
 
@@ -45,12 +45,13 @@ impl Read for v1::ListPoolItemHealthRequest {
 }
 
 fn info(pool: &PoolView) -> v1::PoolHealthInfo {
-    let (summary, mut info) = (pool.summary(), v1::PoolHealthInfo::default());
-    info.name = pool.name().to_owned();
-    info.missing_standbys = summary.missing_standbys;
-    info.most_crashes = summary.most_crashes;
-    info.outdated = summary.outdated;
-    info
+    let summary = pool.summary();
+    v1::PoolHealthInfo {
+        name: pool.name().to_owned(),
+        missing_standbys: summary.missing_standbys,
+        most_crashes: summary.most_crashes,
+        outdated: summary.outdated,
+    }
 }
 
 fn item(pool: &PoolView, key: String) -> v1::PoolItemHealth {
@@ -58,7 +59,9 @@ fn item(pool: &PoolView, key: String) -> v1::PoolItemHealth {
         .work_of(&key)
         .and_then(|work| pool.work_state(work))
         .unwrap_or_default();
-    let mut item = v1::PoolItemHealth::default();
-    (item.key, item.crashes, item.outdated) = (key, state.crash_count(), state.outdated);
-    item
+    v1::PoolItemHealth {
+        key,
+        crashes: state.crash_count(),
+        outdated: state.outdated,
+    }
 }

@@ -14,13 +14,13 @@ impl v1::leader_priorities_server::LeaderPriorities for LeaderPriorities {
         &self,
         _: Request<v1::ListLeaderPrioritiesRequest>,
     ) -> RpcResult<v1::ListLeaderPrioritiesResponse> {
-        let mut response = v1::ListLeaderPrioritiesResponse::default();
-        for (node, priority) in self.0.replica().leader_priorities() {
-            let mut entry = v1::LeaderPriority::default();
-            entry.node_id = node.0;
-            entry.priority = priority;
-            response.priorities.push(entry);
-        }
-        Ok(Response::new(response))
+        let known = self.0.replica().leader_priorities().into_iter();
+        let priorities = known.map(|(node, priority)| v1::LeaderPriority {
+            node_id: node.0,
+            priority,
+        });
+        Ok(Response::new(v1::ListLeaderPrioritiesResponse {
+            priorities: priorities.collect(),
+        }))
     }
 }

@@ -21,8 +21,9 @@ impl v1::paths_server::Paths for Paths {
         if probe.replaces != 0 {
             self.0.on_replacement_announced(probe.replaces);
         }
-        let mut response = v1::ProbePathResponse::default();
-        response.padding = probe.padding;
+        let response = v1::ProbePathResponse {
+            padding: probe.padding,
+        };
         Ok(Response::new(response))
     }
 }

@@ -97,8 +97,11 @@ async fn main() -> Result<(), HandlerError> {
 
     let client = Client::builder([SEED]).connect()?;
     let pool = client.pool(worker::POOL);
-    let mut policy = v1::PoolPolicy::default();
-    (policy.standbys, policy.move_budget_percent) = (Some(1), Some(100));
+    let policy = v1::PoolPolicy {
+        standbys: Some(1),
+        move_budget_percent: Some(100),
+        ..Default::default()
+    };
     pool.set_policy(policy).await?;
     let start = |number: usize| {
         Command::new(env::current_exe()?)

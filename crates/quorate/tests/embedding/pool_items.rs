@@ -59,16 +59,17 @@ async fn an_item_names_its_owner_and_the_token_that_it_got() {
 
 #[tokio::test(start_paused = true)]
 async fn a_policy_changes_only_valid_fields_that_are_set_and_only_in_its_term() {
-    let standbys = |count| {
-        let mut policy = PoolPolicy::default();
-        policy.standbys = Some(count);
-        policy
+    let standbys = |count| PoolPolicy {
+        standbys: Some(count),
+        ..Default::default()
     };
     let coordinator = TestCoordinator::start(|builder| builder).await.unwrap();
     let (leader, pool) = (coordinator.leader().clone(), coordinator.client().pool("pool"));
     leader.set_pool_policy("pool", standbys(1)).await.unwrap();
-    let mut by_operator = PoolPolicy::default();
-    by_operator.max_items_per_worker = Some(7);
+    let by_operator = PoolPolicy {
+        max_items_per_worker: Some(7),
+        ..Default::default()
+    };
     pool.set_policy(by_operator).await.unwrap();
     leader.set_pool_policy("pool", standbys(1)).await.unwrap();
     for (name, count) in [("pool", 99), ("", 1)] {

@@ -102,13 +102,13 @@ impl Activity {
             all.sort_unstable_by_key(|(_, entry)| Reverse(entry.measures()[measure]));
             listed.extend(all.iter().take(LISTED_PER_MEASURE).copied());
         }
-        let mut response = v1::ListBusyClientsResponse::default();
-        response.clients = listed
-            .into_iter()
-            .map(|(client, entry)| entry.to_proto(client))
-            .collect();
-        response.period_ms = millis(self.starts.0.elapsed());
-        response
+        v1::ListBusyClientsResponse {
+            clients: listed
+                .into_iter()
+                .map(|(client, entry)| entry.to_proto(client))
+                .collect(),
+            period_ms: millis(self.starts.0.elapsed()),
+        }
     }
 }
 
