@@ -83,6 +83,13 @@ fn invalid_flags_and_settings_are_reported_in_one_line() {
         (&["--replicas", REPLICAS, "--name", &long], "100000 bytes"),
         (&["--replicas", &long_name, "--name", "a"], "100000 bytes"),
         (&["--replicas", REPLICAS, "--name", "a b"], "' '"),
+        (&["--replicas", "a=x", "--name", "a"], "`quorate secret create "),
+        (&["--bind", "0.0.0.0"], "`quorate secret create "),
+        (
+            &["--secret-file", "missing"],
+            "secret file missing cannot be read",
+        ),
+        (&["--secret-file", "empty.toml"], "is empty"),
         (&["--profile", "fast"], "lan, zone or region"),
         (&["--profile", ""], "lan, zone or region"),
         (&["--log-format", "xml"], "choose text or json"),
@@ -99,6 +106,7 @@ fn invalid_flags_and_settings_are_reported_in_one_line() {
     ];
     let variables: &[(&[(&str, &str)], &str)] = &[
         (&[("QUORATE_PROFILE", "fast")], "lan, zone or region"),
+        (&[("QUORATE_SECRET", "short")], "fewer than 32 characters"),
         (&[("QUORATE_DRAIN_MS", "soon")], "soon"),
         (
             &[("QUORATE_REPLICAS", "a=x,b=y"), ("QUORATE_NAME", "a")],

@@ -39,6 +39,7 @@ mod restart;
 mod round_trips;
 mod routes;
 mod search;
+mod secret;
 mod support;
 mod threads;
 mod timestamps;

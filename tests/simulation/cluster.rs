@@ -60,6 +60,8 @@ impl ReplicaHost {
         let started = program
             .configure(Coordinator::builder())
             .name(self.name)
+            .open_peer_port(true)
+            .open_client_port(true)
             .replicas(
                 NAMES[..self.config.replicas]
                     .iter()

@@ -92,6 +92,8 @@ impl Host {
         }
         let coordinator = builder
             .name(name)
+            .open_peer_port(true)
+            .open_client_port(true)
             .replicas(
                 NAMES[..self.setup.size]
                     .iter()

@@ -12,8 +12,8 @@ use crate::serve::flags::SettingFlags;
 use crate::serve::read_settings;
 
 const AFTER_HELP: &str = "\
---check reads the file, the flags and the environment exactly as `serve` does, and loads the TLS files. It does not
-open the ports or the data directory.
+--check reads the file, the flags and the environment exactly as `serve` does, and loads the secret and the TLS files. It
+does not open the ports or the data directory.
 
 Examples:
   quorate config > quorate.toml

@@ -22,7 +22,8 @@ among those, at the highest index. The old members can never rejoin with their d
 
 Example:
   quorate recover --force-new-cluster --data-dir /var/lib/quorate/data --name b --yes
-  quorate serve --data-dir /var/lib/quorate/data --name b --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3";
+  quorate serve --data-dir /var/lib/quorate/data --name b --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 \\
+    --secret-file quorate.secret";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]

@@ -14,8 +14,9 @@ use crate::exit::Failure;
 const AFTER_HELP: &str = "\
 Without arguments, this runs a single replica that serves the etcd API on 127.0.0.1:2379.
 
-Example, on each of three hosts with its own --name:
-  quorate serve --name a --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --data-dir /var/lib/quorate/data
+Example: run `quorate secret create quorate.secret` once, and copy that file to three hosts. On each, with its own --name:
+  quorate serve --name a --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --data-dir /var/lib/quorate/data \\
+    --secret-file quorate.secret
 
 On SIGTERM the replica transfers leadership, finishes running requests and exits. `quorate config` prints a sample
 configuration file.";

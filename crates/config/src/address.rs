@@ -144,7 +144,7 @@ pub(crate) fn bind_host(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses the address of the HTTP port into `host:port`. An empty host means all interfaces.
+/// Parses the address of the HTTP port into `host:port`. The host may be empty.
 pub fn http_address(text: &str) -> Result<String, String> {
     if let Ok(port) = text.parse::<u16>() {
         return Ok(format!(":{port}"));

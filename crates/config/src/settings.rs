@@ -174,8 +174,12 @@ impl Settings {
         if settings.tls_options.client_auto {
             return Err("QUORATE_TLS_CLIENT_AUTO would lock out the chart's own clients".to_owned());
         }
-        // The file exists only in the replica's pod.
-        settings.secret = None;
+        // The secret exists only in the replica's pod, so whether the ports are protected cannot be checked here.
+        (
+            settings.secret,
+            settings.open_peer_port,
+            settings.open_client_port,
+        ) = (None, true, true);
         // The certificate rules need those files too.
         settings.tls_options = TlsOptions::parse(&RawSettings::default())?;
         settings.validated()
@@ -216,14 +220,11 @@ impl Settings {
         let tls = tls(&values)?;
         let tls_options = TlsOptions::parse(&values)?;
         let mut bind = values.optional("bind", bind_host)?;
-        let mut http = values.parse("http", http)?;
+        let http = values.parse("http", http)?;
         let default_name = if is_standalone { STANDALONE_NAME } else { host };
         let name = values.optional("name", |name| Ok(name.to_owned()))?;
         let name = name.unwrap_or_else(|| default_name.to_owned());
         let (replicas, join_only) = if is_standalone {
-            if bind.is_none() && !values.has("http") {
-                http = Some(format!("{LOOPBACK}:{HTTP_PORT}"));
-            }
             let host = match bind.get_or_insert_with(|| LOOPBACK.to_owned()).as_str() {
                 "0.0.0.0" | "[::]" => LOOPBACK,
                 host => host,
@@ -489,13 +490,8 @@ mod tests {
     #[test]
     fn without_a_cluster_one_replica_runs_on_loopback() {
         let cases = [
-            ("", "127.0.0.1:2379", "127.0.0.1", "127.0.0.1:9091"),
-            (
-                "--data-dir d --log debug",
-                "127.0.0.1:2379",
-                "127.0.0.1",
-                "127.0.0.1:9091",
-            ),
+            ("", "127.0.0.1:2379", "127.0.0.1", ":9091"),
+            ("--data-dir d --log debug", "127.0.0.1:2379", "127.0.0.1", ":9091"),
             ("--bind 0.0.0.0", "127.0.0.1:2379", "0.0.0.0", ":9091"),
             ("--bind ::1 --http 80", "[::1]:2379", "[::1]", ":80"),
         ];

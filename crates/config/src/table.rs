@@ -64,10 +64,10 @@ pub const SETTINGS: &[Setting] = &[
     setting("data-dir", "DIR", Some("quorate-data"),
         "Directory for the Raft log and snapshots; created if missing"),
     setting("bind", "HOST", None,
-        "Local address of the client, peer and liveness ports. Defaults to `0.0.0.0` if this \
-         replica's listed address is IPv4, and otherwise to `::`"),
+        "Local address of the client, peer and liveness ports. Defaults to this replica's listed address \
+         if that is loopback or `localhost`, and otherwise to all interfaces: `0.0.0.0` for IPv4, or `::`"),
     setting("http", "ADDRESS", Some(":9091"),
-        "Address for probes, metrics and the console, or `off`. Without a host, all interfaces"),
+        "Address for probes, metrics and the console, or `off`. Without a host, that of `--bind`"),
     setting("operator-address", "ADDRESS", Some("off"),
         "Address for operators, such as `127.0.0.1:2381`, or `off`. With it, the client port serves only \
          what workers need; the etcd API, backups and changes of pools or members are served only here. \
@@ -87,8 +87,8 @@ pub const SETTINGS: &[Setting] = &[
     setting("tls-key", "FILE", None,
         "The private key of the certificate (PEM)"),
     setting("tls-ca", "FILE", None,
-        "The CA of the replicas' certificates (PEM). Any holder of a certificate from it can act as a \
-         replica"),
+        "The CA of the replicas' certificates (PEM). Any holder of a server's certificate from it can act \
+         as a replica"),
     setting("tls-client-ca", "FILE", None,
         "Require clients to present a certificate from this CA (PEM)"),
     setting("tls-client-crl", "FILE", None,
@@ -109,7 +109,8 @@ pub const SETTINGS: &[Setting] = &[
         "Serve clients with a self-signed certificate, generated as `fixtures/client/cert.pem` in the data \
          directory"),
     setting("tls-peer-auto", "BOOL", Some("false"),
-        "Encrypt the connections between replicas with generated certificates, without authentication"),
+        "Encrypt the connections between replicas with generated certificates, without authentication. \
+         Beyond loopback, it needs `--open-peer-port`"),
     setting("tls-auto-years", "N", Some("1"),
         "For how many years a generated certificate of the client port is valid"),
     setting("require-login", "BOOL", Some("false"),

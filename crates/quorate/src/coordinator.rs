@@ -161,8 +161,9 @@ impl Builder {
         self
     }
 
-    /// The local address for the client, peer and liveness ports. The default is `0.0.0.0` if this replica's
-    /// own addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
+    /// The local address for the client, peer and liveness ports. By default, a replica that is listed at a loopback
+    /// address or as `localhost` listens only there. Any other listens on `0.0.0.0` if its own addresses are IPv4, and
+    /// otherwise on `::`, which accepts both IPv4 and IPv6.
     pub fn bind(mut self, host: impl Into<String>) -> Self {
         self.0.listen.bind = Some(host.into());
         self
@@ -204,16 +205,18 @@ impl Builder {
         self
     }
 
-    /// Like [`Self::http`], for several addresses.
+    /// Like [`Self::http`], for several addresses. Here `:port` means all interfaces.
     pub fn listen_http(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
         self.0.listen.http = addresses.into_iter().collect();
+        self.0.listen.http_follows_bind = false;
         self
     }
 
-    /// Serves health probes, metrics and the console at this `host:port`. Off by default. Port 0 picks a
-    /// free port; see [`Coordinator::http_address`].
+    /// Serves health probes, metrics and the console at this `host:port`, or at `:port` on [`Self::bind`]. Off by
+    /// default. Port 0 picks a free port; see [`Coordinator::http_address`].
     pub fn http(mut self, address: impl Into<String>) -> Self {
         self.0.listen.http = vec![address.into()];
+        self.0.listen.http_follows_bind = true;
         self
     }
 
@@ -447,7 +450,8 @@ impl Builder {
     }
 
     /// With [`Self::tls`] or [`Self::peer_tls`], presents this certificate when dialling other replicas, like etcd's
-    /// `--peer-client-cert-file`. It must be from the replicas' CA.
+    /// `--peer-client-cert-file`. It must be from the replicas' CA. The peer port then also accepts that CA's
+    /// certificates that are valid only for clients.
     pub fn peer_client_certificate(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.0.tls.dial_identity = Some((cert.into(), key.into()));
         self
@@ -461,7 +465,8 @@ impl Builder {
     }
 
     /// Encrypts the connections between replicas with generated certificates, like etcd's `--peer-auto-tls`.
-    /// Replicas do not authenticate each other. [`Self::tls`] and [`Self::peer_tls`] take precedence.
+    /// Replicas do not authenticate each other, so beyond loopback this needs [`Self::open_peer_port`].
+    /// [`Self::tls`], [`Self::peer_tls`] and [`Self::secret_file`] take precedence.
     pub fn peer_auto_tls(mut self, is_enabled: bool) -> Self {
         self.0.tls.peer_auto = is_enabled;
         self
@@ -545,7 +550,7 @@ mod tests {
     #[test]
     fn settings_are_checked_before_anything_is_opened() {
         let unnamed = || Coordinator::builder().replicas([member("a", 2_379)]);
-        let valid = || unnamed().name("a").data_dir("/tmp/none");
+        let valid = || unnamed().name("a").data_dir("/tmp/none").bind("127.0.0.1");
         assert!(valid().check().is_ok());
         let cases = [
             (unnamed(), "the replica has no name"),
@@ -564,6 +569,40 @@ mod tests {
         }
         let two = valid().replicas([member("a", 1), member("b", 1)]).check();
         assert!(matches!(two, Err(StartError::Config(ConfigError::GroupSize(2)))));
+    }
+
+    #[test]
+    fn a_peer_port_beyond_loopback_needs_a_secret_unless_it_is_opened() {
+        let secret = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&secret, "0123456789abcdef0123456789abcdef").unwrap();
+        let listed = |peer: &str, liveness: &str| {
+            let own = MemberConfig {
+                peer_address: format!("{peer}:2"),
+                liveness_address: format!("{liveness}:3"),
+                ..member("a", 1)
+            };
+            let builder = Coordinator::builder().name("a").replicas([own]);
+            builder.data_dir("/tmp/none").open_client_port(true)
+        };
+        let (local, remote) = (listed("localhost", "127.0.0.1"), listed("a", "a"));
+        let cases = [
+            (local.clone(), true),
+            (local.clone().bind("::"), false),
+            (local.clone().listen_peers([":2".to_owned()]), false),
+            (local.listen_peers(["[::1]:2".to_owned()]).bind("::"), true),
+            (listed("127.0.0.1", "10.0.0.1"), false),
+            (listed("10.0.0.1", "127.0.0.1"), false),
+            (remote.clone(), false),
+            (remote.clone().peer_auto_tls(true), false),
+            (remote.clone().bind("localhost"), true),
+            (remote.clone().secret_file(secret.path()), true),
+            (remote.open_peer_port(true), true),
+        ];
+        for (number, (builder, starts)) in cases.into_iter().enumerate() {
+            let refusal = builder.check().err().map(|error| error.to_string());
+            let names_remedy = refusal.map(|line| line.contains("quorate secret create"));
+            assert_eq!(names_remedy, (!starts).then_some(true), "case {number}");
+        }
     }
 
     #[tokio::test]

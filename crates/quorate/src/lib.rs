@@ -120,6 +120,7 @@
 //!     .name("quorate-0")
 //!     .replicas(["quorate-0", "quorate-1", "quorate-2"].map(replica))
 //!     .data_dir("/var/lib/quorate/data")
+//!     .secret_file("/etc/quorate/secret")
 //!     .auto_compaction(Some(AutoCompaction::Periodic { retention: std::time::Duration::from_secs(60) }))
 //!     .http("0.0.0.0:9091")
 //!     .start()

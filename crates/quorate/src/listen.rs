@@ -2,7 +2,7 @@
 //! crash when that connection closes.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const ANY_IPV4: &str = "0.0.0.0";
 const ANY_IPV6: &str = "[::]";
 
 /// Local addresses, each `host:port`, or `:port` for all interfaces. If there are none for peers or for
-/// clients, the port from this replica's entry in the member list is opened on the host `bind`.
+/// clients, the port from this replica's entry in the member list is opened on [`Self::host`].
 #[derive(Clone, Default)]
 pub(crate) struct ListenAddresses {
     pub(crate) bind: Option<String>,
@@ -36,6 +36,105 @@ pub(crate) struct ListenAddresses {
     pub(crate) is_client_port_closed: bool,
     pub(crate) operators: Option<String>,
     pub(crate) http: Vec<String>,
+    /// Whether `:port` in `http` means the host of the other ports, as it does in `operators`.
+    pub(crate) http_follows_bind: bool,
+}
+
+impl ListenAddresses {
+    /// Whether other hosts can reach the peer port or the liveness port.
+    pub(crate) fn is_peer_port_on_network(&self, config: &MemberConfig) -> bool {
+        is_any_on_network(&[self.peer_addresses(config), self.liveness_addresses(config)].concat())
+    }
+
+    /// Whether other hosts can reach the client port.
+    pub(crate) fn is_client_port_on_network(&self, config: &MemberConfig) -> bool {
+        is_any_on_network(&self.client_addresses(config).concat())
+    }
+
+    /// The local host for a `listed` address: `bind`, or else the listed host if that is loopback. Empty for all interfaces.
+    fn host(&self, listed: &str) -> String {
+        let host = self
+            .bind
+            .clone()
+            .or_else(|| Some(loopback_ip(listed)?.to_string()));
+        bracketed(&host.unwrap_or_default())
+    }
+
+    fn listed_port(&self, listed: &str) -> Vec<String> {
+        vec![format!("{}:{}", self.host(listed), port(listed))]
+    }
+
+    fn peer_addresses(&self, config: &MemberConfig) -> Vec<String> {
+        match self.peers[..] {
+            [] => self.listed_port(&config.peer_address),
+            _ => self.peers.clone(),
+        }
+    }
+
+    fn liveness_addresses(&self, config: &MemberConfig) -> Vec<String> {
+        match self.peers[..] {
+            [] => self.listed_port(&config.liveness_address),
+            _ => with_port(&self.peers, port(&config.liveness_address)),
+        }
+    }
+
+    /// Those that use TLS if it is configured, and those that never do.
+    fn client_addresses(&self, config: &MemberConfig) -> [Vec<String>; 2] {
+        if self.is_client_port_closed {
+            [Vec::new(), Vec::new()]
+        } else if self.states_client_addresses() {
+            [self.clients.clone(), self.plaintext_clients.clone()]
+        } else {
+            [self.listed_port(&config.client_address), Vec::new()]
+        }
+    }
+
+    fn states_client_addresses(&self) -> bool {
+        !self.clients.is_empty() || !self.plaintext_clients.is_empty()
+    }
+
+    fn operator_addresses(&self, config: &MemberConfig) -> Vec<String> {
+        Vec::from_iter(
+            self.operators
+                .iter()
+                .map(|address| self.beside_client_port(address, config)),
+        )
+    }
+
+    fn http_addresses(&self, config: &MemberConfig) -> Vec<String> {
+        match self.http_follows_bind {
+            true => Vec::from_iter(
+                self.http
+                    .iter()
+                    .map(|address| self.beside_client_port(address, config)),
+            ),
+            false => self.http.clone(),
+        }
+    }
+
+    /// Gives `:port` the host of the client port.
+    fn beside_client_port(&self, address: &str, config: &MemberConfig) -> String {
+        // With stated addresses, as in etcd's flags, the listed one does not tell where the replica listens.
+        let has_host = self.bind.is_some() || !self.states_client_addresses();
+        match address.starts_with(':') && has_host {
+            true => format!("{}{address}", self.host(&config.client_address)),
+            false => address.to_owned(),
+        }
+    }
+}
+
+/// No name is resolved, because that may change: every name but `localhost` counts as being on a network.
+fn loopback_ip(address: &str) -> Option<IpAddr> {
+    let (host, _) = address.rsplit_once(':')?;
+    if host.eq_ignore_ascii_case("localhost") {
+        return Some(Ipv4Addr::LOCALHOST.into());
+    }
+    let ip: IpAddr = host.trim_matches(['[', ']']).parse().ok()?;
+    Some(ip.to_canonical()).filter(IpAddr::is_loopback)
+}
+
+fn is_any_on_network(addresses: &[String]) -> bool {
+    addresses.iter().any(|address| loopback_ip(address).is_none())
 }
 
 pub(crate) struct OpenPorts {
@@ -73,13 +172,8 @@ pub(crate) async fn listen(
             "this replica is listed with an IPv6 address but listens on IPv4 only; set bind to ::"
         );
     }
-    let host = bind.as_deref().unwrap_or_default();
-    let or_member_port = |configured: &[String], listed: &str| match configured {
-        [] => vec![format!("{host}:{}", port(listed))],
-        configured => configured.to_vec(),
-    };
 
-    let peers = or_member_port(&addresses.peers, &config.peer_address);
+    let peers = addresses.peer_addresses(config);
     let (members, membership) = oneshot::channel();
     let replica = if config.liveness_address == config.peer_address {
         let listeners = open(&**peer_network, Port::Peers, &peers, wildcard).await?;
@@ -93,23 +187,14 @@ pub(crate) async fn listen(
         let stored = stream::once(stored).flatten().boxed();
         Listeners::shared(Listener::new(MergedListener::new(listeners, Some(stored))))
     } else {
-        let liveness = with_port(&peers, port(&config.liveness_address));
+        let liveness = addresses.liveness_addresses(config);
         Listeners {
             liveness: merge(open(&**peer_network, Port::Liveness, &liveness, wildcard).await?),
             peer: merge(open(&**peer_network, Port::Peers, &peers, wildcard).await?),
         }
     };
 
-    let (clients, plaintext) = if addresses.is_client_port_closed {
-        (Vec::new(), Vec::new())
-    } else if addresses.plaintext_clients.is_empty() {
-        (
-            or_member_port(&addresses.clients, &config.client_address),
-            Vec::new(),
-        )
-    } else {
-        (addresses.clients.clone(), addresses.plaintext_clients.clone())
-    };
+    let [clients, plaintext] = addresses.client_addresses(config);
     let clients = open(network, Port::Clients, &clients, wildcard).await?;
     let with_tls = |listener| tls.client_listener(divert_tunnels(listener, relay, tls.covers_clients()));
     let mut clients = Vec::from_iter(clients.into_iter().map(with_tls));
@@ -119,28 +204,23 @@ pub(crate) async fn listen(
             .into_iter()
             .map(|listener| divert_tunnels(listener, relay, false)),
     );
-    let mut operators = None;
-    if let Some(address) = &addresses.operators {
-        let host = if address.starts_with(':') { host } else { "" };
-        let listeners = open(network, Port::Clients, &[format!("{host}{address}")], wildcard).await?;
-        operators = Some(tls.client_listener(merge(listeners)));
-    }
-    let http = open(network, Port::Http, &addresses.http, wildcard).await?;
+    let operators = open(
+        network,
+        Port::Clients,
+        &addresses.operator_addresses(config),
+        wildcard,
+    )
+    .await?;
+    let operators = (!operators.is_empty()).then(|| tls.client_listener(merge(operators)));
+    let http = open(network, Port::Http, &addresses.http_addresses(config), wildcard).await?;
     Ok(OpenPorts {
         replica,
-        is_exposed: operators.is_none() && clients.iter().any(is_on_network),
+        is_exposed: operators.is_none() && addresses.is_client_port_on_network(config),
         clients: merge(clients),
         operators,
         http: (!http.is_empty()).then(|| merge(http)),
         members,
     })
-}
-
-fn is_on_network(listener: &Listener) -> bool {
-    let address = listener.local_address().unwrap_or_default();
-    address
-        .parse()
-        .is_ok_and(|address: SocketAddr| !address.ip().is_loopback())
 }
 
 /// Listens on each address. An address of the form `:port` gets `wildcard` as its host.
@@ -340,21 +420,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_default_bind_address_has_the_ip_version_of_the_members_address() {
-        // (member list's host, `bind`, kernel has IPv6, expected host of the replica's ports, and of HTTP)
+    async fn the_ports_open_on_bind_or_a_listed_loopback_address_or_else_all_interfaces() {
+        // (member list's host, `bind`, kernel has IPv6, expected host of every port, whether that is on a network)
         let cases = [
-            ("10.0.0.1", None, true, "0.0.0.0", "0.0.0.0"),
-            ("v4", None, true, "0.0.0.0", "0.0.0.0"),
-            ("both", None, true, "0.0.0.0", "0.0.0.0"),
-            ("[::1]", None, true, "[::]", "[::]"),
-            ("v6", None, true, "[::]", "[::]"),
-            ("unresolved", None, true, "[::]", "[::]"),
-            ("unresolved", None, false, "0.0.0.0", "0.0.0.0"),
-            ("v6", Some("0.0.0.0"), true, "0.0.0.0", "0.0.0.0"),
-            ("v4", Some("127.0.0.1"), true, "127.0.0.1", "0.0.0.0"),
-            ("v6", Some("::1"), true, "[::1]", "[::]"),
+            ("10.0.0.1", None, true, "0.0.0.0", true),
+            ("v4", None, true, "0.0.0.0", true),
+            ("both", None, true, "0.0.0.0", true),
+            ("[fd00::1]", None, true, "[::]", true),
+            ("v6", None, true, "[::]", true),
+            ("unresolved", None, true, "[::]", true),
+            ("unresolved", None, false, "0.0.0.0", true),
+            ("localhost.example", None, true, "[::]", true),
+            ("v6", Some("0.0.0.0"), true, "0.0.0.0", true),
+            ("127.0.0.1", Some("0.0.0.0"), true, "0.0.0.0", true),
+            ("v4", Some("10.0.0.1"), true, "10.0.0.1", true),
+            ("v4", Some("127.0.0.1"), true, "127.0.0.1", false),
+            ("v6", Some("::1"), true, "[::1]", false),
+            ("127.0.0.2", None, true, "127.0.0.2", false),
+            ("[::1]", None, true, "[::1]", false),
+            ("LocalHost", None, true, "127.0.0.1", false),
         ];
-        for (listed, bind, has_ipv6, host, http) in cases {
+        for (listed, bind, has_ipv6, host, is_on_network) in cases {
             let config = MemberConfig {
                 name: MemberName::new("a").unwrap(),
                 liveness_address: format!("{listed}:1"),
@@ -366,17 +452,21 @@ mod tests {
             let peer_network: Arc<dyn Network> = network.clone();
             let local = ListenAddresses {
                 bind: bind.map(str::to_owned),
-                http: vec![":4".to_owned()],
+                operators: Some(":4".to_owned()),
+                http: vec![":5".to_owned()],
+                http_follows_bind: true,
                 ..ListenAddresses::default()
             };
-            let tls = TlsSettings::default().load(&config).unwrap();
+            let tls = TlsSettings::default().load(&config, None).unwrap();
             let relay = Relay::new(network.clone());
             listen(&peer_network, &*network, &tls, &relay, &local, &config)
                 .await
                 .unwrap();
             let bound = network.addresses.lock().unwrap().join(" ");
-            let want = format!("{host}:1 {host}:2 {host}:3 {http}:4");
+            let want = format!("{host}:1 {host}:2 {host}:3 {host}:4 {host}:5");
             assert_eq!(bound, want, "{listed} {bind:?}");
+            assert_eq!(local.is_peer_port_on_network(&config), is_on_network, "{want}");
+            assert_eq!(local.is_client_port_on_network(&config), is_on_network, "{want}");
         }
     }
 

@@ -27,9 +27,14 @@ use crate::leader_guard::LeaderContext;
 use crate::listen::{self, ListenAddresses, OpenPorts};
 use crate::store::handle::KeyStore;
 use crate::store::quiet_tables::QuietTables;
-use crate::tls::TlsSettings;
+use crate::tls::{LoadedTls, TlsSettings};
 
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
+/// An embedding program has no `secret` command, so this also names a command that every host has.
+const NEEDS_SECRET: &str = "this replica listens beyond loopback, so it needs the cluster's secret; create one with \
+    `quorate secret create quorate.secret` or `(umask 077; head -c 32 /dev/urandom | base64 >quorate.secret)`, copy it \
+    to every replica, and set secret_file (--secret-file quorate.secret). On a trusted network, or in a rolling upgrade \
+    of a cluster without a secret, set open_peer_port and open_client_port instead";
 
 /// The settings of a `Builder`. See its methods for their documentation.
 #[derive(Clone)]
@@ -131,8 +136,30 @@ impl StartOptions {
     pub(crate) fn check(&self) -> Result<(), StartError> {
         let (config, _) = self.validated_config()?;
         let own_config = own_member_config(&config);
-        self.secrets(&own_config)?;
-        Ok(self.tls.load(&own_config).map(drop)?)
+        let secrets = self.secrets(&own_config)?;
+        self.load_tls(&own_config, secrets.as_ref()).map(drop)
+    }
+
+    /// Fails if any host could act as a replica, unless the settings ask for that.
+    fn load_tls(
+        &self,
+        own_config: &MemberConfig,
+        secrets: Option<&Secrets>,
+    ) -> Result<LoadedTls, StartError> {
+        let tls = self
+            .tls
+            .load(own_config, secrets.filter(|_| !self.is_peer_port_open))?;
+        if self.listen.is_peer_port_on_network(own_config)
+            && !tls.authenticates_peers()
+            && !self.is_peer_port_open
+        {
+            return Err(StartError::refused(
+                Port::Peers,
+                &own_config.peer_address,
+                NEEDS_SECRET,
+            ));
+        }
+        Ok(tls)
     }
 
     fn secrets(&self, own_config: &MemberConfig) -> Result<Option<Secrets>, StartError> {
@@ -146,7 +173,7 @@ impl StartOptions {
         let (config, storage) = self.validated_config()?;
         let own_config = own_member_config(&config);
         let secrets = self.secrets(&own_config)?;
-        let tls = self.tls.load(&own_config)?;
+        let tls = self.load_tls(&own_config, secrets.as_ref())?;
         if let Storage::Directory(path) = &storage {
             etcd_directory::reject_if_etcd_data_dir(path, &config)?;
             etcd_peers::reject_if_import_is_stale(path)?;
@@ -190,6 +217,7 @@ impl StartOptions {
                     directory,
                     peers: others.map(|listed| listed.peer_address.clone()).collect(),
                     network: tls.peer_network(Arc::clone(&self.network)),
+                    network_without_secret: tls.uses_secret().then(|| Arc::clone(&self.network)),
                     store: Arc::clone(&store),
                 };
                 (store, Some(check))

@@ -8,7 +8,8 @@ use quorate_host::{Listener, Network};
 use quorate_replica::{MemberConfig, Replica};
 use quorate_store::OpenError;
 use quorate_tls::{
-    CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, TlsError,
+    CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, SecretTls,
+    Secrets, TlsError,
 };
 use tokio::task::JoinSet;
 
@@ -29,6 +30,8 @@ pub(crate) struct TlsSettings {
 
 pub(crate) struct LoadedTls {
     replica: Option<ReplicaTls>,
+    /// Replaces generated certificates between replicas. It changes no URL's scheme.
+    secret: Option<SecretTls>,
     is_for_peers_only: bool,
     clients: Option<ClientPortTls>,
     authenticates_peers: bool,
@@ -43,7 +46,12 @@ impl TlsSettings {
         }
     }
 
-    pub(crate) fn load(&self, member: &MemberConfig) -> Result<LoadedTls, TlsError> {
+    /// Replicas use `secrets` with each other unless they have files.
+    pub(crate) fn load(
+        &self,
+        member: &MemberConfig,
+        secrets: Option<&Secrets>,
+    ) -> Result<LoadedTls, TlsError> {
         if !self.peer_rules.is_empty() && self.replica.is_none() {
             return Err(rules_need(FileKind::Ca));
         }
@@ -88,11 +96,13 @@ impl TlsSettings {
             .clients
             .as_ref()
             .map(|settings| ClientPortTls::load_with_rules(settings, &self.client_rules));
+        let secret = secrets.filter(|_| self.replica.is_none()).map(SecretTls::new);
         Ok(LoadedTls {
             replica,
+            secret: secret.transpose()?,
             is_for_peers_only,
             clients: clients.transpose()?,
-            authenticates_peers: self.replica.is_some(),
+            authenticates_peers: self.replica.is_some() || secrets.is_some(),
         })
     }
 }
@@ -111,6 +121,10 @@ impl LoadedTls {
         self.authenticates_peers
     }
 
+    pub(crate) fn uses_secret(&self) -> bool {
+        self.secret.is_some()
+    }
+
     /// Call this with the store open, so that only the owner of the data directory writes to it.
     pub(crate) fn save_generated(&self) -> Result<(), OpenError> {
         let saved = self
@@ -125,9 +139,10 @@ impl LoadedTls {
     }
 
     pub(crate) fn peer_network(&self, transport: Arc<dyn Network>) -> Arc<dyn Network> {
-        match &self.replica {
-            Some(tls) => tls.peer_network(transport),
-            None => transport,
+        match (&self.secret, &self.replica) {
+            (Some(tls), _) => tls.peer_network(transport),
+            (None, Some(tls)) => tls.peer_network(transport),
+            (None, None) => transport,
         }
     }
 

@@ -31,6 +31,8 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
 
 type CurrentConfig = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
+/// Returns the warning for a failed handshake, if it deserves one.
+type Reason = fn(&io::Error) -> Option<String>;
 
 pub(crate) struct TlsListener {
     inner: Listener,
@@ -39,17 +41,29 @@ pub(crate) struct TlsListener {
     failures: Arc<FailureLog>,
 }
 
-/// Rate-limits warnings about failed handshakes. Holds the address, reason and time of the last one.
-#[derive(Default)]
-struct FailureLog(Mutex<Option<(Option<IpAddr>, String, Instant)>>);
+/// Rate-limits warnings about failed handshakes.
+struct FailureLog {
+    reason: Reason,
+    /// The address, reason and time of the last warning.
+    last: Mutex<Option<(Option<IpAddr>, String, Instant)>>,
+}
 
 impl TlsListener {
     pub(crate) fn listener(inner: Listener, rules: LoadedRules, config: CurrentConfig) -> Listener {
+        Self::with_reasons(inner, rules, config, warning_reason)
+    }
+
+    pub(crate) fn with_reasons(
+        inner: Listener,
+        rules: LoadedRules,
+        config: CurrentConfig,
+        reason: Reason,
+    ) -> Listener {
         Listener::new(Self {
             inner,
             config,
             rules,
-            failures: Arc::default(),
+            failures: Arc::new(FailureLog::new(reason)),
         })
     }
 }
@@ -152,8 +166,13 @@ impl AcceptedStream {
 }
 
 impl FailureLog {
+    fn new(reason: Reason) -> Self {
+        let last = Mutex::default();
+        Self { reason, last }
+    }
+
     fn record(&self, from: Option<SocketAddr>, error: &io::Error) {
-        let warning = warning_reason(error).filter(|why| self.is_due(from.map(|from| from.ip()), why));
+        let warning = (self.reason)(error).filter(|why| self.is_due(from.map(|from| from.ip()), why));
         let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_string());
         match warning {
             Some(why) => tracing::warn!(from, why, "rejected an incoming TLS connection"),
@@ -162,7 +181,7 @@ impl FailureLog {
     }
 
     fn is_due(&self, from: Option<IpAddr>, why: &str) -> bool {
-        let mut last = self.0.lock();
+        let mut last = self.last.lock();
         let is_due = last.as_ref().is_none_or(|(address, reason, logged_at)| {
             let is_same = *address == from && reason == why;
             logged_at.elapsed() >= if is_same { REPEAT_EVERY } else { WARN_EVERY }
@@ -175,7 +194,7 @@ impl FailureLog {
 }
 
 /// Describes an error that suggests a misconfiguration. Returns `None` for others, such as a disconnect.
-fn warning_reason(error: &io::Error) -> Option<String> {
+pub(crate) fn warning_reason(error: &io::Error) -> Option<String> {
     use rustls::Error::{
         AlertReceived, InvalidCertificate, InvalidMessage as Invalid, NoCertificatesPresented,
     };
@@ -257,7 +276,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn handshake_warnings_are_rate_limited() {
-        let failures = FailureLog::default();
+        let failures = FailureLog::new(warning_reason);
         let (client_a, client_b) = (
             Some(IpAddr::from([10, 0, 0, 1])),
             Some(IpAddr::from([10, 0, 0, 2])),

@@ -23,11 +23,15 @@ use crate::rules::LoadedRules;
 
 type CurrentConfig = Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
 type WrapListener = Box<dyn Fn(Listener) -> Listener + Send + Sync>;
+type Explain = fn(io::Error) -> io::Error;
 
 pub(crate) struct TlsNetwork {
     inner: Arc<dyn Network>,
     config: CurrentConfig,
     rules: LoadedRules,
+    /// The host that every server's certificate must name, in place of the dialled one.
+    expected_host: Option<&'static str>,
+    explain: Explain,
     /// Set only for a replica's network, which can listen and which logs failed handshakes.
     wrap_listener: Option<WrapListener>,
     logged: Mutex<BTreeMap<String, String>>, // The last logged error for each address.
@@ -43,6 +47,8 @@ impl TlsNetwork {
             inner,
             config,
             rules: LoadedRules::default(),
+            expected_host: None,
+            explain: explain_tls_error,
             wrap_listener,
             logged: Mutex::default(),
         }
@@ -53,16 +59,28 @@ impl TlsNetwork {
         Self { rules, ..self }
     }
 
+    pub(crate) fn expecting_host(self, host: &'static str) -> Self {
+        let expected_host = Some(host);
+        Self {
+            expected_host,
+            ..self
+        }
+    }
+
+    pub(crate) fn explaining(self, explain: Explain) -> Self {
+        Self { explain, ..self }
+    }
+
     async fn connect(&self, dialled: &str, name: &str) -> io::Result<Stream> {
-        let host = server_name(host_of(name))
+        let host = server_name(self.expected_host.unwrap_or_else(|| host_of(name)))
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} has no host")))?;
         let stream = self.inner.dial(dialled).await?;
         let socket = stream.socket();
         self.rules.refresh().await;
         let connector = TlsConnector::from((self.config)());
-        let connected = connector.connect(host, stream).await.map_err(explain_tls_error);
+        let connected = connector.connect(host, stream).await.map_err(self.explain);
         self.log_result(name, connected.as_ref().err());
-        Ok(Stream::new(VerifiedStream(connected?)).with_socket(socket))
+        Ok(Stream::new(VerifiedStream(connected?, self.explain)).with_socket(socket))
     }
 
     fn log_result(&self, address: &str, error: Option<&io::Error>) {
@@ -163,22 +181,26 @@ pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
         Some(rustls::Error::General(why)) => why.clone(),
         Some(AlertReceived(alert)) => format!("the other side ended TLS: {alert:?}"),
         Some(other) => format!("TLS failed: {other}"),
-        None => match error.kind() {
-            io::ErrorKind::UnexpectedEof
-            | io::ErrorKind::ConnectionReset
-            | io::ErrorKind::ConnectionRefused
-            | io::ErrorKind::BrokenPipe => {
-                "the other side closed the connection during the TLS handshake; check that it has TLS enabled".to_owned()
-            }
-            _ => return error,
-        },
+        None if is_closed(&error) => {
+            "the other side closed the connection during the TLS handshake; check that it has TLS enabled".to_owned()
+        }
+        None => return error,
     };
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
+/// Whether a handshake has failed because the other side closed the connection.
+pub(crate) fn is_closed(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+    matches!(
+        error.kind(),
+        UnexpectedEof | ConnectionReset | ConnectionRefused | BrokenPipe
+    )
+}
+
 /// A connection to a verified server. In TLS 1.3 the client does not wait for its own certificate to be
 /// accepted, so a rejection only shows up on the first read.
-struct VerifiedStream(TlsStream<Stream>);
+struct VerifiedStream(TlsStream<Stream>, Explain);
 
 impl AsyncRead for VerifiedStream {
     fn poll_read(
@@ -186,10 +208,11 @@ impl AsyncRead for VerifiedStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let explain = self.1;
         Pin::new(&mut self.0).poll_read(cx, buffer).map_err(|error| {
             // Only TLS errors are explained. Others, such as a closed connection, pass through unchanged.
             if error.kind() == io::ErrorKind::InvalidData {
-                explain_tls_error(error)
+                explain(error)
             } else {
                 error
             }

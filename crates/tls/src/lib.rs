@@ -5,6 +5,7 @@
 //!   checks that it is valid for the dialled host.
 //! - A replica presents its certificate to clients, and requires theirs if a client CA is configured.
 //! - [`CertificateRules`] add a revocation list and allowed names to either check.
+//! - Without files, replicas can derive their CA from [`Secrets`]; see [`SecretTls`].
 //! - With generated certificates, replicas encrypt their connections and verify nothing.
 //! - A problem with the files is reported as one line, before any socket is opened.
 //! - The files are reloaded at run time. New connections use the new files, and invalid files change nothing.
@@ -25,6 +26,7 @@ mod dial;
 mod error;
 mod expiry;
 mod lenient;
+mod mismatch;
 mod pem;
 mod provider;
 mod reload;
@@ -32,14 +34,17 @@ mod replica;
 mod revocation;
 mod rules;
 mod secret;
+mod secret_tls;
 mod self_signed;
 mod verifier;
 
 pub use client::{ClientFiles, ClientTls};
 pub use client_port::{ClientPortSettings, ClientPortTls};
 pub use error::{FileKind, TlsError};
+pub use mismatch::SecretMismatch;
 pub use reload::RELOAD_INTERVAL;
 pub use replica::{ReplicaFiles, ReplicaTls};
 pub use rules::CertificateRules;
 pub use secret::{Secret, SecretError, Secrets};
+pub use secret_tls::SecretTls;
 pub use self_signed::https_network;

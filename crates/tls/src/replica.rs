@@ -36,7 +36,7 @@ pub struct ReplicaFiles {
     pub cert: PathBuf,
     /// Its key.
     pub key: PathBuf,
-    /// The CA of all replicas. Any certificate from it can act as a replica, so use it for nothing else.
+    /// The CA of all replicas. Any certificate from it that a server can use can act as a replica, so use it for nothing else.
     pub ca: PathBuf,
     /// The CA of clients. If set, clients must present a certificate.
     pub client_ca: Option<PathBuf>,
@@ -89,7 +89,8 @@ impl ReplicaTls {
     }
 
     /// Like [`Self::load_with_rules`]. If `dial_identity` names a certificate and its key, the replica presents
-    /// that one when it dials, and each of its two certificates needs only one key usage.
+    /// that one when it dials, and each of its two certificates needs only one key usage. Its peer port then also
+    /// accepts certificates that are valid only for clients.
     pub fn load_with_dial_identity<'a>(
         files: &ReplicaFiles,
         dial_identity: Option<&(PathBuf, PathBuf)>,
@@ -98,7 +99,8 @@ impl ReplicaTls {
         clients: &CertificateRules,
     ) -> Result<Self, TlsError> {
         let rules = Rules {
-            peers: LoadedRules::load(peers, FileKind::PeerCrl)?,
+            peers: LoadedRules::load(peers, FileKind::PeerCrl)?
+                .requiring_server_certificate(dial_identity.is_none()),
             clients: LoadedRules::load(clients, FileKind::ClientCrl)?,
         };
         let hosts: BTreeSet<String> = addresses

@@ -56,6 +56,7 @@ impl CertificateRules {
 pub(crate) struct LoadedRules {
     rules: Arc<CertificateRules>,
     revoked: Option<Arc<RevocationList>>,
+    requires_server_certificate: bool,
 }
 
 impl LoadedRules {
@@ -65,7 +66,15 @@ impl LoadedRules {
         Ok(Self {
             rules: Arc::new(rules.clone()),
             revoked: revoked.map(Arc::new),
+            requires_server_certificate: false,
         })
+    }
+
+    /// If true, also the side that dials must have a certificate that a server could use. Every replica has one, so this
+    /// keeps out the clients of the same CA.
+    pub(crate) fn requiring_server_certificate(mut self, is_required: bool) -> Self {
+        self.requires_server_certificate = is_required;
+        self
     }
 
     /// Must precede each handshake, because [`Self::check`] may not block on the file.
@@ -80,6 +89,11 @@ impl LoadedRules {
         if let Some(list) = &self.revoked {
             list.check(leaf, rest)?;
         }
+        if self.requires_server_certificate && !is_for_a_server(leaf) {
+            return Err(Error::General(
+                "the certificate is a client's; a replica's allows serverAuth and names a host".to_owned(),
+            ));
+        }
         let has_name = |names: &[String]| common_name(leaf).is_some_and(|name| names.contains(&name));
         let has_host = |hosts: &[String]| names_one_of(leaf, hosts);
         let is_allowed = self.rules.common_names.as_deref().is_none_or(has_name)
@@ -89,6 +103,22 @@ impl LoadedRules {
             false => Err(CertificateError::ApplicationVerificationFailure.into()),
         }
     }
+}
+
+/// A certificate without an extended key usage allows every use, but one that names no host cannot serve.
+fn is_for_a_server(der: &[u8]) -> bool {
+    let Some(certificate) = parse(der) else {
+        return false;
+    };
+    let (Ok(usage), Ok(Some(names))) = (
+        certificate.extended_key_usage(),
+        certificate.subject_alternative_name(),
+    ) else {
+        return false;
+    };
+    let is_host =
+        |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_));
+    usage.is_none_or(|usage| usage.value.server_auth) && names.value.general_names.iter().any(is_host)
 }
 
 fn names_one_of(der: &[u8], hosts: &[String]) -> bool {

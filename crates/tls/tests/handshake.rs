@@ -12,7 +12,7 @@ use quorate_host::{Listener, Network, Stream, Tcp};
 use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use quorate_tls::{
     CertificateRules, ClientFiles, ClientPortSettings, ClientPortTls, ClientTls, ReplicaFiles, ReplicaTls,
-    TlsError,
+    SecretMismatch, SecretTls, Secrets, TlsError,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -526,6 +526,85 @@ async fn allowed_names_match_as_in_etcd() {
             let tls = restricted(&own, &rules).unwrap();
             assert_eq!(accepts(&tls, &other).await, [want; 3], "{rules:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_clients_certificate_from_the_replicas_ca_does_not_open_the_peer_port() {
+    let ca = TestCa::new("cluster");
+    let own = ca.paths(&CertificateOptions::LOOPBACK);
+    let tls = restricted(&own, &CertificateRules::default()).unwrap();
+    let (peer_port, _failures) = echo(listen(&*tls.peer_network(Arc::new(Tcp))).await);
+    let (client_port, _failures) = echo(tls.client_listener(listen(&Tcp).await));
+    // Whether a server may use the certificate, whether a client may, its hosts, and whether it is a replica's.
+    // With neither use, it has no extended key usage, which allows both.
+    let cases: [(bool, bool, &[&str], bool); 5] = [
+        (false, true, &["worker.test"], false),
+        (true, true, &[], false),
+        (false, false, &[], false),
+        (true, true, &["new-replica.test"], true),
+        (false, false, &["10.0.0.4"], true),
+    ];
+    for (server, is_client, hosts, want) in cases {
+        let options = CertificateOptions {
+            name: "other",
+            server,
+            client: is_client,
+            hosts,
+            ..CertificateOptions::LOOPBACK
+        };
+        let holder = client(&own.ca, Some(&ca.paths(&options)));
+        ping(&*holder, &client_port).await.unwrap();
+        assert_eq!(ping(&*holder, &peer_port).await.is_ok(), want, "{options:?}");
+    }
+}
+
+/// Each letter stands for one secret.
+fn with_secrets(letters: &str) -> Arc<dyn Network> {
+    let secrets = Vec::from_iter(letters.chars().map(|letter| letter.to_string().repeat(32)));
+    let secrets = Secrets::parse(&secrets.join("\n"), "the test").unwrap();
+    SecretTls::new(&secrets).unwrap().peer_network(Arc::new(Tcp))
+}
+
+#[tokio::test]
+async fn replicas_connect_only_if_each_lists_the_first_secret_of_the_other() {
+    let cases = [
+        ("a", "a", true),
+        ("a", "ab", true),
+        ("ab", "ba", true),
+        ("ba", "b", true),
+        ("a", "b", false),
+        ("a", "ba", false),
+        ("ac", "bc", false),
+    ];
+    for (one, other, connects) in cases {
+        for (dialling, dialled) in [(one, other), (other, one)] {
+            let (address, _failures) = echo(listen(&*with_secrets(dialled)).await);
+            let got = ping(&*with_secrets(dialling), &address).await;
+            let want = if connects {
+                Ok(())
+            } else {
+                Err(Some(SecretMismatch::OtherSecret))
+            };
+            let got = got.map_err(|error| SecretMismatch::of(&error));
+            assert_eq!(got, want, "{dialling} dials {dialled}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_replica_with_a_secret_accepts_no_other_kind_of_peer() {
+    let own = with_secrets("a");
+    let (own_port, _failures) = echo(listen(&*own).await);
+    let generated = ReplicaTls::unauthenticated().unwrap().peer_network(Arc::new(Tcp));
+    for other in [generated, TestCa::new("cluster").network()] {
+        rejection_message(&*other, &own_port).await;
+        let (other_port, _failures) = echo(listen(&*other).await);
+        assert!(
+            rejection_message(&*own, &other_port)
+                .await
+                .contains("another secret")
+        );
     }
 }
 

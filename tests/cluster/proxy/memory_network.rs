@@ -107,6 +107,8 @@ impl MemoryNetwork {
             self.set_name(name, host);
             configure(Coordinator::builder())
                 .name(*name)
+                .open_peer_port(true)
+                .open_client_port(true)
                 .replicas(members.clone())
                 .store(Arc::new(MemoryStore::open(&MemoryDisk::new(), disk).unwrap()))
                 .network(Arc::new(self.on_host(host)))

@@ -85,6 +85,8 @@ impl FaultInjector {
                 async move {
                     let copy = Coordinator::builder()
                         .name(name)
+                        .open_peer_port(true)
+                        .open_client_port(true)
                         .replicas(list)
                         .store(Arc::new(MemoryStore::open(&disk, MemoryLatency::default())?))
                         .network(Arc::new(network))

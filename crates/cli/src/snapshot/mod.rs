@@ -268,10 +268,12 @@ pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
 pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
     let members = quorate_config::parse_replicas(&arguments.replicas, None);
     let members = members.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
-    // Reject now what `serve` would reject later.
+    // Reject now what `serve` would reject later. A data directory does not depend on how the ports are protected.
     let start = Coordinator::builder()
         .name(&arguments.name)
         .replicas(members.clone())
+        .open_peer_port(true)
+        .open_client_port(true)
         .data_dir(&arguments.data_dir);
     start.check().map_err(|error| serve::to_failure(&error))?;
     let name = MemberName::new(arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;

@@ -97,6 +97,29 @@ fn config_check_rejects_what_serve_rejects() {
 }
 
 #[test]
+fn a_replica_on_a_network_passes_the_check_with_a_created_secret() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let directory = tempfile::tempdir().unwrap();
+    let (secret, config) = (directory.path().join("secret"), directory.path().join("q.toml"));
+    fs::write(config, "name = 'a'\nreplicas = 'a=10.0.0.1'").unwrap();
+    let at_home = |line| with_variables(line, &[("HOME", directory.path().to_str().unwrap())]);
+    let refused = at_home("config --check ~/q.toml");
+    refused.assert_failed(2, &[]);
+    assert!(refused.err.contains("quorate secret create"), "{refused:?}");
+
+    assert_eq!(at_home("secret create ~/secret").code, Some(0));
+    let created = fs::read_to_string(&secret).unwrap();
+    assert_eq!(fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
+    at_home("secret create ~/secret").assert_failed(1, &[]);
+    assert_eq!(fs::read_to_string(&secret).unwrap(), created);
+    let printed = at_home("secret create -").out;
+    assert!(printed.len() == created.len() && printed != created, "{printed}");
+    let checked = at_home("config --check ~/q.toml --secret-file ~/secret");
+    assert_eq!(checked.code, Some(0), "{checked:?}");
+}
+
+#[test]
 fn help_version_completions_and_man_pages() {
     let cases = [
         ("--help", "assigns work to workers"),

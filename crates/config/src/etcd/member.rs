@@ -85,12 +85,13 @@ impl Member {
             warnings.push(format!("ignoring {variable}: etcd's flags replace this setting"));
         }
         let values = clamp::clamped_settings(&flags, &mut warnings).or(apply_table(&flags, &mut warnings)?);
+        let secret = SecretSource::choose(None, &quorate)?;
         let values = token_settings(&flags, &mut warnings)?
             .or(values)
             .or(quorate_values)
-            .or(etcd_defaults(given_name));
+            .or(etcd_defaults(given_name, secret.is_some()));
         let mut settings = Settings::without_cluster(values)?;
-        settings.secret = SecretSource::choose(None, &quorate)?;
+        settings.secret = secret;
 
         let has_data = settings.data_dir.read_dir().is_ok_and(|mut entries| {
             entries.any(|entry| {
@@ -186,13 +187,17 @@ fn token_settings(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettin
 }
 
 /// The settings whose default in etcd differs from the default of `quorate serve`.
-fn etcd_defaults(name: &str) -> RawSettings {
+fn etcd_defaults(name: &str, has_secret: bool) -> RawSettings {
+    // etcd listens beyond loopback only at addresses that its user states, and serves everyone there.
+    let is_open = if has_secret { "false" } else { "true" };
     let mut values = RawSettings::default();
     for (setting, value) in [
         ("data-dir", format!("{name}.etcd").as_str()),
         ("etcd-snapshots", "true"),
         ("http", "off"),
         ("log-format", "json"),
+        ("open-peer-port", is_open),
+        ("open-client-port", is_open),
         // In etcd, `auth enable` protects everything on the client port.
         ("require-login", "true"),
     ] {

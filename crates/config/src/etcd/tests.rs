@@ -58,6 +58,25 @@ fn defaults_are_those_of_etcd() {
 }
 
 #[test]
+fn the_ports_are_open_as_in_etcd_unless_a_secret_is_given() {
+    for (line, want) in [
+        ("", (true, true)),
+        ("QUORATE_SECRET_FILE=s", (false, false)),
+        (
+            "QUORATE_SECRET_FILE=s QUORATE_OPEN_CLIENT_PORT=true",
+            (false, true),
+        ),
+    ] {
+        let settings = read(line).unwrap().settings;
+        assert_eq!(
+            (settings.open_peer_port, settings.open_client_port),
+            want,
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn flags_become_the_settings_of_serve() {
     let cases: [(&str, &[(&str, &str)]); 9] = [
         (
@@ -116,6 +135,8 @@ fn flags_become_the_settings_of_serve() {
         ("etcd-snapshots", "true"),
         ("http", "off"),
         ("log-format", "json"),
+        ("open-peer-port", "true"),
+        ("open-client-port", "true"),
         ("require-login", "true"),
     ];
     for (line, want) in cases {

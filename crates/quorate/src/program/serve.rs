@@ -13,10 +13,13 @@ use tokio::runtime::Runtime;
 use super::run::{run, to_failure};
 use crate::config_file::ConfigFileError;
 use crate::coordinator::Builder;
+use crate::error::StartError;
 use crate::threads::is_replica_thread;
 
 /// No etcd client compacts for a program that embeds a replica, so its history would fill the quota.
 const PROGRAM_RETENTION: &str = "1m";
+
+type Check = fn(Builder) -> Result<(), StartError>;
 
 /// The flags of `quorate serve`, for clap.
 #[derive(Debug, clap::Args)]
@@ -39,7 +42,9 @@ impl ServeArgs {
     /// Call this outside any runtime. Unless `auto_compaction_retention` is set, one minute of history is kept.
     pub fn run(self, configure: impl FnOnce(Builder) -> Builder) -> ! {
         inherited::end_on_termination_signals();
-        let started = self.start_process(&Environment::new(std::env::vars_os()), PROGRAM_RETENTION);
+        // `configure` may still protect the ports, so only the start decides about them.
+        let check = |builder: Builder| builder.open_peer_port(true).open_client_port(true).check();
+        let started = self.start_process(&Environment::new(std::env::vars_os()), PROGRAM_RETENTION, check);
         let (settings, log) = started.unwrap_or_else(|failure| exit(&failure));
         if settings.memory_holder == Some(true) {
             setup::start_memory_holder();
@@ -76,13 +81,13 @@ impl ServeArgs {
         self,
         environment: &Environment,
         retention: &str,
+        check: Check,
     ) -> Result<(Settings, NonBlockingLog), Failure> {
-        let settings = checked(Settings::read_with_retention(
-            self.flags.0,
-            environment,
-            self.config.as_deref(),
-            retention,
-        ))?;
+        let file = self.config.as_deref();
+        let settings = checked(
+            Settings::read_with_retention(self.flags.0, environment, file, retention),
+            check,
+        )?;
         let log = log::start_non_blocking(&settings.log_filter, settings.log_json)?;
         log_notices(environment, &settings);
         if let Some(Err(failure)) = self.stop_with_parent.map(setup::stop_with_parent) {
@@ -111,20 +116,20 @@ pub fn read_settings(
     environment: &Environment,
     file: Option<&Path>,
 ) -> Result<Settings, Failure> {
-    checked(Settings::read(flags.0, environment, file))
+    checked(Settings::read(flags.0, environment, file), |builder| {
+        builder.check()
+    })
 }
 
-fn checked(settings: Result<Settings, String>) -> Result<Settings, Failure> {
+fn checked(settings: Result<Settings, String>, check: Check) -> Result<Settings, Failure> {
     let settings = settings.map_err(Failure::Usage)?;
-    Builder::from_settings(&settings)
-        .check()
-        .map_err(|error| to_failure(&error))?;
+    check(Builder::from_settings(&settings)).map_err(|error| to_failure(&error))?;
     Ok(settings)
 }
 
 /// Runs `quorate serve`. Returns only if it cannot start.
 pub fn serve(arguments: ServeArgs, environment: &Environment) -> Result<(), Failure> {
-    let (settings, log) = arguments.start_process(environment, "0")?;
+    let (settings, log) = arguments.start_process(environment, "0", |builder| builder.check())?;
     if settings.memory_holder == Some(true) {
         setup::start_memory_holder();
     }
@@ -171,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_boolean_flag_needs_no_value() {
-        let settings = read("--name a --replicas a=x,b=y --join --require-login").unwrap();
+        let settings = read("--name a --replicas a=localhost,b=y --join --require-login").unwrap();
         assert!(settings.join_only && settings.require_login);
     }
 
@@ -187,7 +192,11 @@ mod tests {
 
     #[test]
     fn builder_rejects_out_of_range_lease_settings() {
-        for line in ["", "--bind 0.0.0.0", "--bind ::1 --http 80"] {
+        for line in [
+            "",
+            "--bind 0.0.0.0 --open-peer-port --open-client-port",
+            "--bind ::1 --http 80",
+        ] {
             read(line).expect(line);
         }
         for (line, want) in [

@@ -145,6 +145,7 @@ impl Surroundings {
         };
         builder.0.listen = ListenAddresses::default();
         builder.0.tls = TlsSettings::default();
+        builder.0.secret = None;
         builder.0.peers_dns = None;
         builder.0.server.runtime = None;
         Ok(builder

@@ -89,7 +89,14 @@ async fn startup_errors_are_one_line_and_leave_no_port_open() {
     assert!(taken.contains("(for HTTP) is in use"), "{taken}");
 
     // After two more failed starts, a start on the same ports must succeed: no failure left a port open.
-    let elsewhere = line(builder().bind("192.0.2.1").start().await);
+    let elsewhere = line(
+        builder()
+            .bind("192.0.2.1")
+            .open_peer_port(true)
+            .open_client_port(true)
+            .start()
+            .await,
+    );
     assert!(
         elsewhere.contains("does not belong to this machine"),
         "{elsewhere}"

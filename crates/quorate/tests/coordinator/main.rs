@@ -14,6 +14,7 @@ mod console;
 mod etcd;
 mod etcd_auth;
 mod etcd_operators;
+mod etcd_peers;
 mod examples;
 mod first_election;
 mod gateway;

@@ -159,7 +159,12 @@ async fn only_tables_that_are_open_to_the_network_cause_a_warning() {
         let _default =
             tracing::subscriber::set_default(subscriber.with_writer(move || writer.clone()).finish());
         let cluster = Cluster::start(1, |_, builder| {
-            configure(builder.own_threads(false).command(NOTHING, |_, ()| Ok(())))
+            configure(
+                builder
+                    .open_peer_port(true)
+                    .own_threads(false)
+                    .command(NOTHING, |_, ()| Ok(())),
+            )
         })
         .await;
         // The warning's task shares this thread, and has been ready since before the call.

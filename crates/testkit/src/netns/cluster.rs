@@ -29,6 +29,11 @@ pub const PEER_PORT: u16 = 2380;
 pub const LIVENESS_PORT: u16 = 2382;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The replicas use a secret with each other, as those of a real cluster do. A test's clients need no login.
+const ENVIRONMENT: [&str; 2] = [
+    "QUORATE_SECRET=for-the-namespaces-of-a-test-cluster",
+    "QUORATE_OPEN_CLIENT_PORT=true",
+];
 /// A shell script that mounts its first argument as `/etc/hosts` and runs the remaining arguments.
 const HOSTS_SCRIPT: &str = "mount --bind \"$0\" /etc/hosts && exec env \"$@\"";
 
@@ -136,7 +141,8 @@ impl NetnsCluster {
                 .unwrap_or_else(|| home.join("data"));
             let mut net = OsString::from("--net=");
             net.push(network.path(Location::Host(host)));
-            let mut arguments: Vec<OsString> = vec![net, "--".into()];
+            let mut arguments: Vec<OsString> = vec![net, "--".into(), "env".into()];
+            arguments.extend(ENVIRONMENT.map(OsString::from));
             arguments.extend(config.wrappers.get(host).cloned().unwrap_or_default());
             let parent = std::process::id().to_string();
             match &config.domain {
@@ -160,7 +166,7 @@ impl NetnsCluster {
             }
             arguments.extend(["--stop-with-parent", &parent].map(OsString::from));
             arguments.extend(config.arguments.iter().cloned());
-            // `nsenter` execs the program, so the child's process id is the replica's.
+            // `nsenter` and `env` exec the program, so the child's process id is the replica's.
             processes.push(Process::new(name, "nsenter".into(), arguments, home.join("log")));
         }
         let addresses = (0..config.replicas).map(|host| Location::Host(host).address());

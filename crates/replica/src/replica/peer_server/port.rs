@@ -10,12 +10,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use quorate_host::http2::{CHANNEL, PENDING_RESETS_MAX};
 use quorate_host::{Listener, Stream, incoming};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
@@ -35,6 +36,27 @@ const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The pause after a failed accept. If file descriptors have run out, the next one would fail at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
+/// The first byte of a TLS handshake. A port with TLS has consumed the handshake before the preface is read.
+const TLS_START: &[u8] = &[0x16];
+const TLS_WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Warns of callers that use TLS at a port without it. They dial several times a second.
+#[derive(Clone, Default)]
+struct TlsWarning(Arc<Mutex<Option<Instant>>>);
+
+impl TlsWarning {
+    fn log_if_due(&self, stream: &Stream) {
+        let mut logged_at = self.0.lock();
+        if logged_at.is_none_or(|time| time.elapsed() >= TLS_WARNING_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                from = stream.remote().map(tracing::field::display),
+                "a caller at the peer port uses a secret or TLS, and this replica uses neither; give every replica \
+                 the same secret, open_peer_port and TLS settings"
+            );
+        }
+    }
+}
 
 pub(crate) fn serve(
     service: PeerService,
@@ -57,11 +79,17 @@ pub(crate) fn serve(
         // If the channel is full, a connection waits in its own task.
         let (grpc, checked) = mpsc::channel(1);
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let tls_warning = TlsWarning::default();
         let accepting = incoming(listener).for_each(async |accepted| match accepted {
             Ok(stream) => match Arc::clone(&permits).try_acquire_owned() {
                 Ok(permit) => {
                     let connection = Connection::new(stream, permit, &stop, &tasks);
-                    tasks.spawn(dispatch(connection, service.clone(), grpc.clone()));
+                    tasks.spawn(dispatch(
+                        connection,
+                        service.clone(),
+                        grpc.clone(),
+                        tls_warning.clone(),
+                    ));
                 }
                 Err(_) => tracing::debug!("too many connections on the peer port; closed a new one"),
             },
@@ -84,11 +112,18 @@ pub(crate) fn serve(
     }
 }
 
-async fn dispatch(mut connection: Connection, service: PeerService, grpc: mpsc::Sender<Connection>) {
+async fn dispatch(
+    mut connection: Connection,
+    service: PeerService,
+    grpc: mpsc::Sender<Connection>,
+    tls_warning: TlsWarning,
+) {
     let Some(preface) = read_preface(&mut connection).await else {
         return;
     };
-    if preface == PREFACE {
+    if preface == TLS_START {
+        tls_warning.log_if_due(&connection.stream);
+    } else if preface == PREFACE {
         connection.stream.unread(PREFACE);
         let _ = grpc.send(connection).await;
     } else if let Ok(Err(error)) = timeout(PREFACE_TIMEOUT, accept_calls(connection, &service)).await {
@@ -105,11 +140,11 @@ async fn accept_calls(mut connection: Connection, service: &PeerService) -> io::
     service.call_connections.accept(from, stream).await
 }
 
-/// Reads the preface of one of the port's protocols. A wrong first byte fails at once.
+/// Reads the preface of one of the port's protocols, or the start of TLS. A wrong first byte fails at once.
 async fn read_preface(connection: &mut (impl AsyncRead + Unpin)) -> Option<&'static [u8]> {
     let reading = async {
         let first = connection.read_u8().await.ok()?;
-        let known: [&[u8]; 2] = [PREFACE, call_connections::MAGIC];
+        let known: [&[u8]; 3] = [PREFACE, call_connections::MAGIC, TLS_START];
         let preface = known.into_iter().find(|preface| preface[0] == first)?;
         let mut rest = vec![0; preface.len() - 1];
         connection.read_exact(&mut rest).await.ok()?;
@@ -212,7 +247,6 @@ impl AsyncWrite for Connection {
 mod tests {
     use quorate_host::{Network, Tcp};
     use tokio::io::{AsyncWriteExt, duplex};
-    use tokio::time::Instant;
 
     use super::*;
 
@@ -233,7 +267,7 @@ mod tests {
             ("one byte", b"P", false, PREFACE_TIMEOUT),
             ("truncated preface", &PREFACE[..23], false, PREFACE_TIMEOUT),
             ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", false, no_wait),
-            ("TLS", &[0x16, 3, 1], false, no_wait),
+            ("TLS", &[0x16, 3, 1], true, no_wait),
         ];
         for (name, sent, want, want_after) in cases {
             let (mut near, mut far) = duplex(64);

@@ -1,0 +1,168 @@
+//! Mutual TLS between replicas that share a secret.
+//!
+//! Each secret yields the key of a CA. At its start, a replica signs a new certificate with the CA of its first secret,
+//! and trusts the CAs of all. Nothing is stored. Whoever has a secret can sign any certificate, so host names and dates
+//! would prove nothing: every certificate has the same name, and is always valid.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_host::Network;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    PKCS_ED25519, date_time_ymd,
+};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, ServerConfig};
+
+use crate::accept::{TlsListener, warning_reason};
+use crate::configs::{client_config, client_verifier, load_identity_at, server_config, server_verifier};
+use crate::dial::{TlsNetwork, explain_tls_error, is_closed};
+use crate::error::{FileKind, TlsError};
+use crate::mismatch::SecretMismatch;
+use crate::pem::PemFile;
+use crate::provider::provider;
+use crate::rules::LoadedRules;
+use crate::secret::{Secret, Secrets};
+
+// Replicas of different releases must agree on these two, and on the name of a CA.
+const CA_KEY_LABEL: &str = "peer CA";
+const REPLICA_HOST: &str = "replica.quorate.invalid";
+/// What precedes the seed of an Ed25519 key in PKCS#8 (RFC 8410, section 7).
+const ED25519_PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+/// Stands in for a file's path in errors.
+const ORIGIN: &str = "(derived from the secret)";
+
+/// The TLS configuration that a replica derives from the cluster's secrets.
+pub struct SecretTls {
+    outgoing: Arc<ClientConfig>,
+    incoming: Arc<ServerConfig>,
+}
+
+impl SecretTls {
+    /// Derives the CAs, and signs this replica's certificate.
+    pub fn new(secrets: &Secrets) -> Result<Self, TlsError> {
+        let [cert, key, ca] = issue(secrets).map_err(|error| TlsError::Unusable {
+            file: FileKind::Certificate,
+            path: ORIGIN.into(),
+            cause: Box::new(rustls::Error::General(error.to_string())),
+        })?;
+        let identity = load_identity_at(&cert, &key, None)?;
+        let servers = server_verifier(&ca, LoadedRules::default())?;
+        let clients = client_verifier(&ca, LoadedRules::default())?;
+        let unusable = |error| cert.unusable(error);
+        Ok(Self {
+            outgoing: client_config(servers, Some(&identity), &[&TLS13], &[]).map_err(unusable)?,
+            incoming: server_config(&identity, clients, provider(), &[&TLS13], &[]).map_err(unusable)?,
+        })
+    }
+
+    /// Returns the network between replicas, on which each side proves that it has a secret that the other accepts.
+    #[must_use]
+    pub fn peer_network(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
+        let (outgoing, incoming) = (Arc::clone(&self.outgoing), Arc::clone(&self.incoming));
+        let network = TlsNetwork::new(
+            inner,
+            Box::new(move || Arc::clone(&outgoing)),
+            Some(Box::new(move |listener| {
+                let config = Arc::clone(&incoming);
+                TlsListener::with_reasons(
+                    listener,
+                    LoadedRules::default(),
+                    Box::new(move || Arc::clone(&config)),
+                    rejection_reason,
+                )
+            })),
+        );
+        Arc::new(
+            network
+                .expecting_host(REPLICA_HOST)
+                .explaining(explain_dial_error),
+        )
+    }
+}
+
+fn rejection_reason(error: &io::Error) -> Option<String> {
+    match SecretMismatch::of_tls_error(error) {
+        Some(mismatch) => Some(mismatch.to_string()),
+        None => warning_reason(error),
+    }
+}
+
+fn explain_dial_error(error: io::Error) -> io::Error {
+    let closed = is_closed(&error).then_some(SecretMismatch::Closed);
+    match SecretMismatch::of_tls_error(&error).or(closed) {
+        Some(mismatch) => io::Error::new(io::ErrorKind::InvalidData, mismatch),
+        None => explain_tls_error(error),
+    }
+}
+
+/// Returns a new certificate, its key, and the CAs to trust.
+fn issue(secrets: &Secrets) -> Result<[PemFile; 3], rcgen::Error> {
+    let authorities: Vec<_> = secrets.iter().map(authority).collect::<Result<_, _>>()?;
+    let key = KeyPair::generate()?;
+    let mut params = always_valid("Quorate replica", vec![REPLICA_HOST.to_owned()])?;
+    params.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ];
+    let cert = params.signed_by(&key, &authorities[0])?;
+    let file = |kind, pem: String| PemFile::new(kind, Path::new(ORIGIN), pem.into_bytes());
+    Ok([
+        file(FileKind::Certificate, cert.pem()),
+        file(FileKind::Key, key.serialize_pem()),
+        file(FileKind::Ca, authorities.iter().map(|ca| ca.pem()).collect()),
+    ])
+}
+
+fn authority(secret: &Secret) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
+    let der = [ED25519_PKCS8_PREFIX, &secret.key(CA_KEY_LABEL)].concat();
+    let key = KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ED25519)?;
+    // With a name of its own, another secret's CA is reported as unknown, and not as a bad signature.
+    let id = base16ct::lower::encode_string(&key.public_key_raw()[..8]);
+    let mut params = always_valid(&format!("Quorate cluster {id}"), Vec::new())?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, key)
+}
+
+fn always_valid(name: &str, hosts: Vec<String>) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = date_time_ymd(1970, 1, 1);
+    params.not_after = date_time_ymd(9999, 12, 31);
+    Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+    use crate::certificate::common_name;
+
+    fn secrets() -> Secrets {
+        Secrets::parse("0123456789abcdef0123456789abcdef", "the test").unwrap()
+    }
+
+    /// The name has the start of the public key, here as Python's `hmac` and OpenSSL derive it.
+    #[test]
+    fn the_ca_of_a_secret_never_changes() {
+        let ca = authority(secrets().first()).unwrap();
+        assert_eq!(common_name(ca.der()).unwrap(), "Quorate cluster 5019d404e71de723");
+    }
+
+    #[test]
+    fn a_certificate_is_valid_whatever_the_clock_shows() {
+        let [cert, ..] = issue(&secrets()).unwrap();
+        let [.., ca] = issue(&secrets()).unwrap();
+        let verifier = client_verifier(&ca, LoadedRules::default()).unwrap();
+        let cert = cert.certificates().unwrap().remove(0);
+        for years in [0, 57, 5_000] {
+            let now = UnixTime::since_unix_epoch(Duration::from_secs(years * 365 * 86_400));
+            verifier.verify_client_cert(&cert, &[], now).unwrap();
+        }
+    }
+}
