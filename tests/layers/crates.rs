@@ -92,6 +92,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate-import",
             "quorate-types",
             "quorate-host",
+            "quorate-tls",
             "quorate-api",
             "quorate-replica",
             "quorate-state",

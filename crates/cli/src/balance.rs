@@ -2,7 +2,7 @@
 
 use quorate_client::{Client, v1};
 
-use crate::connect::ConnectionFlags;
+use crate::connect::{ConnectionFlags, require_catalog_read};
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::output::json_view::json_view;
@@ -51,6 +51,7 @@ impl BalanceStatus {
 /// Runs the subcommand, and prints the resulting status.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let run = async |client: &Client, output: &Output| {
+        require_catalog_read(client).await?;
         let query = client.query();
         match arguments.command {
             Command::Pause => _ = query.suspend_balance(Default::default()).await?,

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate_client::{Client, Credentials, TlsFiles, v1};
+use quorate_config::SecretSource;
 use quorate_config::address::{Endpoint, endpoints};
+use quorate_config::environment::Environment;
 use quorate_config::value::millis;
+use quorate_tls::BuiltInLogin;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
@@ -51,13 +54,18 @@ pub(crate) struct ConnectionFlags {
     #[arg(long, global = true, env = "QUORATE_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
-    /// The etcd user to log in as, if authentication is enabled: NAME:PASSWORD, or NAME with --password-file
+    /// The etcd user or built-in login to log in as: NAME:PASSWORD, or NAME with --password-file
     #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME[:PASSWORD]")]
     pub(crate) user: Option<String>,
 
     /// A file that holds the password of --user
     #[arg(long, global = true, env = "QUORATE_PASSWORD_FILE", value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
+
+    /// The cluster's secret. Without --user, the command logs in with it: `run` as the worker, and the others as the
+    /// operator. QUORATE_SECRET_FILE or QUORATE_SECRET also sets this
+    #[arg(long, global = true, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
 
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
@@ -77,31 +85,50 @@ pub(crate) struct ConnectionFlags {
 impl ConnectionFlags {
     /// A client of the cluster. It connects in the background.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        self.client_at(seed_addresses(&self.seeds, self.tls()?.is_some())?)
+        self.client_at(Vec::new(), self.credentials(BuiltInLogin::Operator)?)
     }
 
-    /// A client with these addresses in place of `--seeds`.
-    pub(crate) fn client_at(&self, seeds: Vec<String>) -> Result<Client, Failure> {
+    /// Like [`Self::client`], but the secret gives it only a worker's rights.
+    pub(crate) fn worker_client(&self) -> Result<Client, Failure> {
+        self.client_at(Vec::new(), self.credentials(BuiltInLogin::Worker)?)
+    }
+
+    /// A client with these credentials. Unless `seeds` is empty, it replaces `--seeds`.
+    pub(crate) fn client_at(
+        &self,
+        mut seeds: Vec<String>,
+        credentials: Option<Credentials>,
+    ) -> Result<Client, Failure> {
+        if seeds.is_empty() {
+            seeds = seed_addresses(&self.seeds, self.tls()?.is_some())?;
+        }
         let client = Client::builder(seeds).deadline(self.deadline());
         let client = match self.tls()? {
             Some(files) => client.tls(files),
             None => client,
         };
-        let client = match self.credentials()? {
+        let client = match credentials {
             Some(credentials) => client.credentials(credentials),
             None => client,
         };
         client.connect().map_err(flag_error)
     }
 
-    fn credentials(&self) -> Result<Option<Credentials>, Failure> {
+    /// Those of `--user`, or else those of `login` if there is a secret.
+    pub(crate) fn credentials(&self, login: BuiltInLogin) -> Result<Option<Credentials>, Failure> {
         match (&self.user, self.password_file.as_deref()) {
             (Some(user), file) => Credentials::parse(user, file).map(Some).map_err(flag_error),
             (None, Some(_)) => Err(Failure::Usage(
                 "--password-file needs --user or QUORATE_USER".to_owned(),
             )),
-            (None, None) => Ok(None),
+            (None, None) => Ok(self
+                .password_of(login)?
+                .map(|password| Credentials::new(login.name(), password))),
         }
+    }
+
+    pub(crate) fn password_of(&self, login: BuiltInLogin) -> Result<Option<String>, Failure> {
+        built_in_password(self.secret_file.clone(), login)
     }
 
     pub(crate) fn tls(&self) -> Result<Option<TlsFiles>, Failure> {
@@ -129,6 +156,33 @@ impl ConnectionFlags {
 
     pub(crate) fn output(&self) -> Output {
         Output { format: self.output }
+    }
+}
+
+/// The password from the first secret of `--secret-file` or of the variables, if there is one.
+pub(crate) fn built_in_password(
+    secret_file: Option<PathBuf>,
+    login: BuiltInLogin,
+) -> Result<Option<String>, Failure> {
+    let source =
+        SecretSource::choose(secret_file, &Environment::new(std::env::vars_os())).map_err(Failure::Usage)?;
+    let secrets = source.as_ref().map(SecretSource::load).transpose();
+    let secrets = secrets.map_err(|error| Failure::Usage(error.to_string()))?;
+    Ok(secrets.map(|secrets| secrets.first().password(login.name())))
+}
+
+/// For a command that reads the vector database after its change. A user that may only write then fails before it.
+pub(crate) async fn require_catalog_read(client: &Client) -> Result<(), Failure> {
+    client.root().list_databases(one_database()).await?;
+    Ok(())
+}
+
+pub(crate) fn one_database() -> v1::ListDatabasesRequest {
+    v1::ListDatabasesRequest {
+        page: Some(v1::Page {
+            rows: 1,
+            token: String::new(),
+        }),
     }
 }
 
@@ -188,19 +242,13 @@ fn flag_error(error: impl std::fmt::Display) -> Failure {
 /// Waits until any replica responds, even in a cluster without a leader.
 pub(crate) async fn wait_for_any_replica(client: &Client) -> Result<(), Failure> {
     let stale_catalog = client.stale_root();
-    let request = v1::ListDatabasesRequest {
-        page: Some(v1::Page {
-            rows: 1,
-            token: String::new(),
-        }),
-    };
     let has_responded = async {
         // On an error, wait forever: `client.ready()` below reports why the cluster is unreachable.
-        if stale_catalog.list_databases(request).await.is_err() {
+        if stale_catalog.list_databases(one_database()).await.is_err() {
             pending::<()>().await;
         }
     };
-    // If replicas set `require_login`, the stale read needs a leader, but learning the members does not.
+    // With a stored user's login, the stale read needs a leader, but learning the members does not.
     let has_members = async {
         loop {
             sleep(MEMBERS_POLL_INTERVAL).await;

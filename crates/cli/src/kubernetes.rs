@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_client::{Client, TlsFiles};
+use quorate_client::{Client, Credentials, TlsFiles};
 use quorate_config::value::millis;
 use quorate_kubernetes::{
     Error, RebuildProgress, RebuildRequest, is_supported_size, preflight, prepare, reconcile,
 };
+use quorate_tls::BuiltInLogin;
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
@@ -247,12 +248,24 @@ impl From<RebuildFlags> for RebuildRequest {
 
 impl quorate_kubernetes::ClientSettings for ConnectionFlags {
     fn client(&self, seeds: Vec<String>) -> Result<Client, Error> {
-        let client = if seeds.is_empty() {
-            ConnectionFlags::client(self)
-        } else {
-            self.client_at(seeds)
-        };
+        let credentials = self.credentials(BuiltInLogin::Operator);
+        let client = credentials.and_then(|credentials| self.client_at(seeds, credentials));
         client.map_err(to_kubernetes_error)
+    }
+
+    fn operator_client(&self, seeds: Vec<String>) -> Result<Option<Client>, Error> {
+        let Some(password) = self.operator_password()?.filter(|_| self.user.is_some()) else {
+            return Ok(None);
+        };
+        let credentials = Credentials::new(BuiltInLogin::Operator.name(), password);
+        self.client_at(seeds, Some(credentials))
+            .map(Some)
+            .map_err(to_kubernetes_error)
+    }
+
+    fn operator_password(&self) -> Result<Option<String>, Error> {
+        self.password_of(BuiltInLogin::Operator)
+            .map_err(to_kubernetes_error)
     }
 
     fn tls(&self) -> Result<Option<TlsFiles>, Error> {

@@ -8,7 +8,7 @@ use quorate_client::{Client, Error, Leader, v1};
 use quorate_types::NodeId;
 use serde::Serialize;
 
-use crate::connect::ConnectionFlags;
+use crate::connect::{ConnectionFlags, one_database};
 use crate::exit::Failure;
 use crate::leader_priorities::{self, LeaderPriorities};
 use crate::output::print_note;
@@ -61,15 +61,11 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 /// Returns the leader, confirmed by a linearizable read, which only a leader with a majority can serve.
 async fn confirmed_leader(client: &Client) -> Result<Leader, Failure> {
     let cached = client.ready().await?;
-    let page = v1::Page {
-        rows: 1,
-        ..Default::default()
-    };
-    let request = v1::ListDatabasesRequest { page: Some(page) };
-    match client.root().list_databases(request).await {
+    match client.root().list_databases(one_database()).await {
         Ok(_) => {}
-        // A pool's user may not read the catalog. That denial also needs a recent contact with a majority.
-        Err(Error::Denied { message }) if message.contains("grant-permission") => {}
+        // The caller may lack a login or the permission. These denials also need a recent contact with a majority.
+        Err(Error::Denied { message })
+            if message.contains("needs a login") || message.contains("grant-permission") => {}
         Err(error @ Error::Unavailable { .. }) => {
             return Err(Failure::Unavailable(format!(
                 "no leader with a majority: {} claims to be the leader, but a read got no response \

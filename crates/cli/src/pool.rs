@@ -248,6 +248,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Drain { worker: name, wait } => {
             let (pool, worker) = (client.pool(&name.pool), &name.worker);
+            if *wait {
+                // A user that may not read the pool fails before the change.
+                pool.policy().await?;
+            }
             pool.drain(worker).await?;
             if *wait {
                 wait_until_drained(&pool, name, deadline).await?;

@@ -46,6 +46,8 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
     change.set_aside_after_crashes = arguments.set_aside_after_crashes;
     change.prepared_updates = arguments.prepared_updates;
     if change != v1::PoolPolicy::default() {
+        // A user that may not read the result fails before the change.
+        pool.policy().await?;
         pool.set_policy(change).await?;
     }
     let policy = pool.policy().await?;

@@ -1,13 +1,14 @@
-//! `quorate secret`: creates the cluster's secret.
+//! `quorate secret`: creates the cluster's secret, and prints its built-in logins.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
-use quorate_tls::Secret;
+use clap::{Args, Subcommand, ValueEnum};
+use quorate_tls::{BuiltInLogin, Secret};
 
+use crate::connect::built_in_password;
 use crate::exit::Failure;
 use crate::output::write;
 
@@ -16,6 +17,13 @@ Only its owner can read the file, and an existing file is never replaced. Give e
 
 Example:
   quorate secret create quorate.secret";
+
+const LOGIN_HELP: &str = "\
+Of several secrets, the first is used.
+
+Examples:
+  export QUORATE_USER=$(quorate secret login worker --secret-file quorate.secret)
+  export ETCDCTL_USER=$(quorate secret login operator --secret-file quorate.secret)";
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -31,12 +39,41 @@ enum Command {
         /// The file to create, or `-` for standard output
         file: PathBuf,
     },
+    /// Print a built-in login as NAME:PASSWORD
+    #[command(after_help = LOGIN_HELP)]
+    Login {
+        /// Whose login to print
+        login: Login,
+        /// The cluster's secret. QUORATE_SECRET_FILE or QUORATE_SECRET also sets this
+        #[arg(long, value_name = "FILE")]
+        secret_file: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Login {
+    /// May work in any pool, and campaign for any role
+    Worker,
+    /// May do everything
+    Operator,
 }
 
 pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::Create { file } => create(&file),
+        Command::Login { login, secret_file } => print_login(login, secret_file),
     }
+}
+
+fn print_login(login: Login, secret_file: Option<PathBuf>) -> Result<(), Failure> {
+    let login = match login {
+        Login::Worker => BuiltInLogin::Worker,
+        Login::Operator => BuiltInLogin::Operator,
+    };
+    let password = built_in_password(secret_file, login)?.ok_or_else(|| {
+        Failure::Usage("a login derives from the cluster's secret; give it with --secret-file, QUORATE_SECRET_FILE or QUORATE_SECRET".to_owned())
+    })?;
+    write(&format!("{}:{password}\n", login.name()))
 }
 
 fn create(path: &Path) -> Result<(), Failure> {

@@ -67,6 +67,15 @@ impl RawSettings {
             .expect("the table has a default for this setting"))
     }
 
+    /// Parses a setting if it is given, and ignores its default.
+    pub(crate) fn stated<T>(
+        &self,
+        flag: &str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, String> {
+        self.has(flag).then(|| self.parse(flag, parse)).transpose()
+    }
+
     /// Parses a setting, without the white space around it.
     pub(crate) fn optional<T>(
         &self,

@@ -62,9 +62,9 @@ pub struct Settings {
     /// Revocation lists, allowed names and generated certificates.
     pub tls_options: TlsOptions,
     /// Authentication also covers the coordinator API.
-    pub require_login: bool,
+    pub require_login: Option<bool>,
     /// etcd's roles also cover pools and elected roles.
-    pub require_permissions: bool,
+    pub require_permissions: Option<bool>,
     /// A client certificate's common name counts as a login.
     pub client_cert_user: bool,
     /// etcd's `MemberList` needs no login.
@@ -260,8 +260,8 @@ impl Settings {
             open_client_port: values.parse("open-client-port", boolean)?,
             tls,
             tls_options,
-            require_login: values.parse("require-login", boolean)?,
-            require_permissions: values.parse("require-permissions", boolean)?,
+            require_login: values.stated("require-login", boolean)?,
+            require_permissions: values.stated("require-permissions", boolean)?,
             client_cert_user: values.parse("auth-client-cert-user", boolean)?,
             open_member_list: values.parse("auth-open-member-list", boolean)?,
             token_ttl: values.parse("auth-token-ttl", |text| match value::seconds(text)? {

@@ -113,12 +113,12 @@ pub const SETTINGS: &[Setting] = &[
          Beyond loopback, it needs `--open-peer-port`"),
     setting("tls-auto-years", "N", Some("1"),
         "For how many years a generated certificate of the client port is valid"),
-    setting("require-login", "BOOL", Some("false"),
+    setting("require-login", "BOOL", Some("true"),
         "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
          of the coordinator API. Use the same value on all replicas"),
-    setting("require-permissions", "BOOL", Some("false"),
+    setting("require-permissions", "BOOL", Some("true"),
         "While etcd authentication is enabled, a user needs a permission for each pool and elected role. \
-         Implies `--require-login`. Use the same value on all replicas"),
+         Implies `--require-login`, and is false by default if that is. Use the same value on all replicas"),
     setting("auth-client-cert-user", "BOOL", Some("false"),
         "A request without a token acts as the user whose name is the common name (CN) of its client \
          certificate. Needs a client CA"),

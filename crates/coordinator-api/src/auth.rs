@@ -7,13 +7,17 @@ use tonic::metadata::MetadataMap;
 
 use crate::permission::Permission;
 
-/// Checks the token in a request's metadata. Everything is permitted while authentication is off.
+/// Checks the token in a request's metadata. Everything is permitted while authentication is off, unless the
+/// replica is closed.
 pub trait Authorizer: Send + Sync + 'static {
     /// Whether the catalog, the workers and the rest of `quorate.v1` need a login. Read once, at startup.
     fn is_login_required(&self) -> bool;
 
     /// Whether they also need permissions. If so, they need a login too. Read once, at startup.
     fn are_permissions_required(&self) -> bool;
+
+    /// Whether the call needs neither of the next two checks, which need a leader.
+    fn is_exempt<'a>(&'a self, metadata: &'a MetadataMap, deadline: Instant) -> BoxFuture<'a, bool>;
 
     /// Checks that the caller is logged in as any user.
     fn require_login<'a>(

@@ -51,6 +51,9 @@ impl PermissionCheck {
             return Ok(());
         };
         let (permission, deadline) = (inner.permission(name), deadline::for_call(&inner.metadata));
+        if inner.authorizer.is_exempt(&inner.metadata, deadline).await {
+            return Ok(());
+        }
         let checked = inner
             .authorizer
             .require_permission(&inner.metadata, &permission, deadline);

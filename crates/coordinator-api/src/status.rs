@@ -45,10 +45,13 @@ pub fn unauthorized(error: AuthError) -> Status {
     let (code, message) = match error {
         AuthError::NoToken => (
             Code::Unauthenticated,
-            "authentication is enabled, and this request needs a login",
+            "this request needs a login: an etcd user's if authentication is enabled, or one that `quorate secret login` prints",
         ),
         AuthError::InvalidToken => (Code::Unauthenticated, "the token is invalid or has expired"),
-        AuthError::NotPermitted => (Code::PermissionDenied, "this request needs the root role"),
+        AuthError::NotPermitted => (
+            Code::PermissionDenied,
+            "this request needs the root role, or the login that `quorate secret login operator` prints",
+        ),
         AuthError::Unavailable(why) => return unavailable(why),
     };
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))

@@ -198,6 +198,10 @@ pub(crate) fn hashed_password_needs_upgrade() -> Status {
     )
 }
 
+pub(crate) fn built_in_name() -> Status {
+    Status::invalid_argument("etcdserver: this user name is that of a built-in login; choose another")
+}
+
 pub(crate) fn auth_not_enabled() -> Status {
     Status::failed_precondition("etcdserver: authentication is not enabled")
 }

@@ -8,7 +8,7 @@ pub const HELLO_PATH: &str = "/quorate.proxy.v1.Proxy/Hello";
 /// A call without messages that exchanges the caller's valid token for a new one, in the two headers below.
 /// Using a token extends its lifetime only at one replica, whereas a new token is fresh at every replica.
 pub const RENEW_TOKEN_PATH: &str = "/quorate.proxy.v1.Proxy/RenewToken";
-/// The response header with the new token. It is absent while authentication is off.
+/// The response header with the new token. While authentication is off, only a built-in login gets it.
 pub const TOKEN_HEADER: &str = "quorate-token";
 /// The response header with the new token's lifetime.
 pub const TOKEN_TTL_MS_HEADER: &str = "quorate-token-ttl-ms";

@@ -48,7 +48,7 @@ pub fn routes(
     tasks: &TaskTracker,
 ) -> Routes {
     let (request_bytes, bytes_max) = (settings.request_bytes(), settings.message_bytes_max());
-    let guard = tokens.guard.clone(); // Checks each caller's permissions.
+    let guard = tokens.guard.for_etcd_api(); // Checks each caller's permissions.
     let watch = watch::Watch::new(replica.clone(), guard.clone(), shutdown.clone());
     let watch = Arc::new(watch.with_progress_every(settings.watch_progress_every));
     tasks.spawn(watch.background_task());
@@ -84,7 +84,7 @@ pub fn routes(
     let maintenance = maintenance::Maintenance::new(replica.clone(), guard.clone())
         .with_etcd_snapshots(settings.etcd_snapshots)
         .with_version(settings.version);
-    let auth = auth::Auth::new(replica.clone(), guard.clone(), tasks.clone(), hashing.clone());
+    let auth = auth::Auth::new(replica.clone(), guard, tasks.clone(), hashing.clone());
     let lock = lock::Lock(Arc::clone(&queues));
     let election = election::Election(queues);
     let routes = Routes::new(KvServer::new(kv).max_decoding_message_size(bytes_max))
@@ -98,7 +98,7 @@ pub fn routes(
     let routes = proxy_calls::add_to(
         routes,
         replica.clone(),
-        guard,
+        tokens.guard.clone(), // Workers renew their tokens there too.
         settings.leases.orphan_grace.is_some(),
     );
     // The gate rejects calls while this replica has lost contact with the leader.

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
-    AuthenticateRequest,
+    AuthEnableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
+    AuthUserGrantRoleRequest, AuthenticateRequest,
 };
 use quorate_host::{Network, Tcp, channel_endpoint, connect_lazy};
-use quorate_tls::ClientTls;
+use quorate_tls::{BuiltInLogin, ClientTls};
 use quorate_types::format_error_chain;
-use tonic::{Code, Status};
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic::{Code, Extensions, Request, Status};
 
 use crate::connection::ClientSettings;
 use crate::error::Error;
@@ -36,22 +38,27 @@ pub(crate) async fn enable(connection: &dyn ClientSettings, address: &str) -> Re
         name: ROOT.to_owned(),
         password: password.clone(),
     };
-    match auth.authenticate(login).await {
+    let headers = match auth.authenticate(login).await {
         Ok(_) => return Ok(()),
-        Err(status) if status.message().ends_with("authentication is not enabled") => {}
+        Err(status) if status.message().ends_with("authentication is not enabled") => MetadataMap::new(),
+        // A closed replica also rejects root while authentication is off.
         Err(status) if status.code() == Code::InvalidArgument => {
-            return Err(Error::Failed(
-                "authentication is on, and root has another password; put that one in the Secret".to_owned(),
-            ));
+            let headers = operator_headers_if_off(&mut auth, connection.operator_password()?).await;
+            headers.map_err(failed)?.ok_or_else(|| {
+                Error::Failed(
+                    "authentication is on, and root has another password; put that one in the Secret"
+                        .to_owned(),
+                )
+            })?
         }
         Err(status) => return Err(failed(status)),
-    }
+    };
     let add = AuthUserAddRequest {
         name: ROOT.to_owned(),
         password: password.clone(),
         ..AuthUserAddRequest::default()
     };
-    match auth.user_add(add).await {
+    match auth.user_add(request(&headers, add)).await {
         Ok(_) => {}
         Err(status) if status.message().ends_with("user name already exists") => {
             let change = AuthUserChangePasswordRequest {
@@ -59,7 +66,9 @@ pub(crate) async fn enable(connection: &dyn ClientSettings, address: &str) -> Re
                 password,
                 ..AuthUserChangePasswordRequest::default()
             };
-            auth.user_change_password(change).await.map_err(failed)?;
+            auth.user_change_password(request(&headers, change))
+                .await
+                .map_err(failed)?;
         }
         Err(status) => return Err(failed(status)),
     }
@@ -67,8 +76,41 @@ pub(crate) async fn enable(connection: &dyn ClientSettings, address: &str) -> Re
         user: ROOT.to_owned(),
         role: ROOT.to_owned(),
     };
-    auth.user_grant_role(grant).await.map_err(failed)?;
-    auth.auth_enable(AuthEnableRequest {}).await.map_err(failed)?;
+    auth.user_grant_role(request(&headers, grant))
+        .await
+        .map_err(failed)?;
+    auth.auth_enable(request(&headers, AuthEnableRequest {}))
+        .await
+        .map_err(failed)?;
     log_line("created the user root and enabled authentication");
     Ok(())
+}
+
+/// The token of the built-in operator. `None` if there is no secret, or if authentication is on.
+async fn operator_headers_if_off(
+    auth: &mut AuthClient<Channel>,
+    password: Option<String>,
+) -> Result<Option<MetadataMap>, Status> {
+    let Some(password) = password else {
+        return Ok(None);
+    };
+    let name = BuiltInLogin::Operator.name().to_owned();
+    let token = auth
+        .authenticate(AuthenticateRequest { name, password })
+        .await?
+        .into_inner()
+        .token;
+    let mut headers = MetadataMap::new();
+    headers.insert(
+        "token",
+        token
+            .parse()
+            .map_err(|_| Status::internal("the token is malformed"))?,
+    );
+    let status = auth.auth_status(request(&headers, AuthStatusRequest {})).await?;
+    Ok((!status.get_ref().enabled).then_some(headers))
+}
+
+fn request<T>(headers: &MetadataMap, message: T) -> Request<T> {
+    Request::from_parts(headers.clone(), Extensions::new(), message)
 }

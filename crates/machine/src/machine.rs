@@ -87,6 +87,11 @@ impl Restorer {
         self.0.push(record)
     }
 
+    /// The snapshot's feature level, which its first record has.
+    pub fn feature_level(&self) -> Option<u32> {
+        self.0.feature_level()
+    }
+
     /// Returns the machine after the last record.
     pub fn finish(self) -> Result<Machine, RestoreError<Infallible>> {
         let state = self.0.finish(Trust::Trusted)?;

@@ -70,7 +70,9 @@ impl From<Error> for Failure {
             Error::Denied { .. } if message.contains("operator_address") => {
                 Self::Failed(format!("{message} in --seeds or QUORATE_SEEDS"))
             }
-            Error::Denied { .. } => Self::Failed(format!("{message}; check --user or QUORATE_USER")),
+            Error::Denied { .. } => Self::Failed(format!(
+                "{message}; check --user or QUORATE_USER, or --secret-file"
+            )),
             _ => Self::Failed(message),
         }
     }

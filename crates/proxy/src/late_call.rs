@@ -57,7 +57,7 @@ pub(crate) async fn compare(
     let Some(other) = others.get(entropy::random_index(others.len())) else {
         return;
     };
-    if timeout(MARGIN, log_is_applied(&other.http2)).await != Ok(Some(true)) {
+    if timeout(MARGIN, log_is_applied(&other.http2, &headers)).await != Ok(Some(true)) {
         return;
     }
     *was_sent = true;
@@ -74,14 +74,15 @@ pub(crate) async fn compare(
 }
 
 /// Whether the replica promptly applies its log. If not, the disks are slow, and a copy would cost another sync.
-async fn log_is_applied(http2: &Http2Connection) -> Option<bool> {
-    let before = status(http2).await?;
+async fn log_is_applied(http2: &Http2Connection, headers: &HeaderMap) -> Option<bool> {
+    let before = status(http2, headers).await?;
     sleep(APPLY_TIME).await;
-    Some(status(http2).await?.applied_index >= before.last_log_index)
+    Some(status(http2, headers).await?.applied_index >= before.last_log_index)
 }
 
-async fn status(http2: &Http2Connection) -> Option<StatusResponse> {
+/// A closed replica needs a login for this, so it has the `headers` of the client's call.
+async fn status(http2: &Http2Connection, headers: &HeaderMap) -> Option<StatusResponse> {
     let request = Body::new(Full::new(grpc::encode(&StatusRequest {})));
-    let response = http2.call(STATUS_PATH, HeaderMap::new(), request).await.ok()?;
+    let response = http2.call(STATUS_PATH, headers.clone(), request).await.ok()?;
     grpc::decode(&grpc::responses(response).next().await?.ok()?).ok()
 }

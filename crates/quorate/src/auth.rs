@@ -1,23 +1,84 @@
-//! Authenticates coordinator API calls with etcd's users, and warns if a login or TLS is not required.
+//! Authenticates coordinator API calls with etcd's users and the built-in logins, and warns if a login or TLS is not required.
 
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
-use quorate_coordinator_api::{AuthError, Authorizer, Permission};
+use quorate_coordinator_api::{AuthError, Authorizer, Permission, call_deadline, unauthorized};
 use quorate_etcd::{Denied, TokenChecker};
 use quorate_host::BoxFuture;
 use quorate_kv::KvAuthError;
 use quorate_replica::Replica;
+use quorate_server::Logins;
+use quorate_tls::BuiltInLogin;
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 /// There is no notification of `auth enable`, so the task polls for it.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// `require_login` and `require_permissions`, as far as they are stated.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Requirements {
+    pub(crate) login: Option<bool>,
+    pub(crate) permissions: Option<bool>,
+}
+
+impl Requirements {
+    pub(crate) fn needs_login(self) -> bool {
+        self.login.unwrap_or(true) || self.needs_permissions()
+    }
+
+    /// Permissions imply a login, so their default must not override `require_login = false`.
+    pub(crate) fn needs_permissions(self) -> bool {
+        self.permissions.or(self.login).unwrap_or(true)
+    }
+
+    pub(crate) fn needs_permissions_by_default(self) -> bool {
+        self.permissions.is_none() && self.needs_permissions()
+    }
+}
+
+pub(crate) struct PortLogins {
+    pub(crate) tokens: TokenChecker,
+    pub(crate) is_closed: bool,
+}
+
+impl Logins for PortLogins {
+    fn identify<'a>(
+        &'a self,
+        metadata: &'a MetadataMap,
+        needs_leader: bool,
+    ) -> BoxFuture<'a, Result<bool, Status>> {
+        Box::pin(async move {
+            let (login, is_valid) = self.tokens.built_in_login(metadata).unzip();
+            if self.is_closed && is_valid != Some(true) {
+                let deadline = call_deadline(metadata);
+                let checked = match needs_leader {
+                    true => self.tokens.require_login(metadata, deadline),
+                    false => self.tokens.require_local_login(metadata, deadline),
+                };
+                checked.await.map_err(|denied| unauthorized(auth_error(denied)))?;
+            }
+            Ok(login == Some(BuiltInLogin::Worker))
+        })
+    }
+}
+
 pub(crate) struct EtcdAuthorizer {
     pub(crate) tokens: TokenChecker,
     pub(crate) is_login_required: bool,
     pub(crate) are_permissions_required: bool,
+}
+
+impl EtcdAuthorizer {
+    /// A closed replica still serves the program's own services without a login.
+    pub(crate) fn for_program(&self) -> Self {
+        Self {
+            tokens: self.tokens.clone().closed(false),
+            ..*self
+        }
+    }
 }
 
 impl Authorizer for EtcdAuthorizer {
@@ -27,6 +88,10 @@ impl Authorizer for EtcdAuthorizer {
 
     fn are_permissions_required(&self) -> bool {
         self.are_permissions_required
+    }
+
+    fn is_exempt<'a>(&'a self, metadata: &'a MetadataMap, deadline: Instant) -> BoxFuture<'a, bool> {
+        self.tokens.is_exempt(metadata, deadline)
     }
 
     fn require_login<'a>(
@@ -87,7 +152,7 @@ pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
     if !has_tls {
         warnings.push(
             "authentication is on, but without mutual TLS anyone who can reach the peer port can read all data; \
-             set tls_cert, tls_key and tls_ca"
+             set secret_file without open_peer_port, or tls_cert, tls_key and tls_ca"
                 .to_owned(),
         );
     }
@@ -99,7 +164,8 @@ pub(crate) async fn warn_of_open_tables(replica: Replica) {
     if replica.ready().await.is_ok() && !replica.kv_auth_is_on() {
         tracing::warn!(
             "anyone who can reach the client port can delete this program's tables, take a backup and remove a \
-             member; set operator_address, for example to 127.0.0.1:2381, or turn on authentication"
+             member; remove open_client_port, set operator_address, for example to 127.0.0.1:2381, or turn on \
+             authentication"
         );
     }
 }

@@ -43,8 +43,6 @@ impl Builder {
             .data_dir(&settings.data_dir)
             .open_peer_port(settings.open_peer_port)
             .open_client_port(settings.open_client_port)
-            .require_login(settings.require_login)
-            .require_permissions(settings.require_permissions)
             .client_cert_user(settings.client_cert_user)
             .open_member_list(settings.open_member_list) // Allow `MemberList` without a login.
             .etcd_snapshots(settings.etcd_snapshots)
@@ -69,6 +67,8 @@ impl Builder {
             .0
             .leader_priority_names
             .clone_from(&settings.leader_priority_names);
+        builder.0.requirements.login = settings.require_login;
+        builder.0.requirements.permissions = settings.require_permissions;
         builder.0.secret.clone_from(&settings.secret);
         if let Some(domain) = &settings.peers_dns {
             builder = builder.peers_dns(domain);

@@ -288,17 +288,17 @@ impl Builder {
     }
 
     /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status
-    /// and topology need none. By default only backups and changes of members or leader need a login. Use
-    /// the same value on every replica.
+    /// and topology need none. The default is true. If false, only pools, backups and changes of members or
+    /// leader need a login. Use the same value on every replica.
     pub fn require_login(mut self, required: bool) -> Self {
-        self.0.is_login_required = required;
+        self.0.requirements.login = Some(required);
         self
     }
 
     /// If true, a user needs a permission of etcd for each pool and elected role, while authentication is on. It implies
-    /// [`Self::require_login`]. The default is false. Use the same value on every replica.
+    /// [`Self::require_login`]. The default is true, unless that is false. Use the same value on every replica.
     pub fn require_permissions(mut self, required: bool) -> Self {
-        self.0.are_permissions_required = required;
+        self.0.requirements.permissions = Some(required);
         self
     }
 

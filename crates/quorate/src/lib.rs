@@ -153,6 +153,7 @@ mod leader_task;
 mod leader_transact;
 mod lifetime;
 mod listen;
+mod lockout;
 mod program;
 mod queue;
 mod quiet_log;

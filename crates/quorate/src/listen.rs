@@ -51,6 +51,11 @@ impl ListenAddresses {
         is_any_on_network(&self.client_addresses(config).concat())
     }
 
+    /// Whether other hosts can reach the address for operators.
+    pub(crate) fn is_operator_port_on_network(&self, config: &MemberConfig) -> bool {
+        is_any_on_network(&self.operator_addresses(config))
+    }
+
     /// The local host for a `listed` address: `bind`, or else the listed host if that is loopback. Empty for all interfaces.
     fn host(&self, listed: &str) -> String {
         let host = self

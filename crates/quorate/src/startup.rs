@@ -19,12 +19,13 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::application::Application;
-use crate::auth::{self, EtcdAuthorizer};
+use crate::auth::{self, EtcdAuthorizer, PortLogins, Requirements};
 use crate::error::{Port, StartError};
 use crate::etcd_directory;
 use crate::etcd_peers::{self, EtcdPeerCheck};
 use crate::leader_guard::LeaderContext;
 use crate::listen::{self, ListenAddresses, OpenPorts};
+use crate::lockout::{self, Risks};
 use crate::store::handle::KeyStore;
 use crate::store::quiet_tables::QuietTables;
 use crate::tls::{LoadedTls, TlsSettings};
@@ -55,8 +56,7 @@ pub(crate) struct StartOptions {
     pub(crate) compaction: Option<AutoCompaction>,
     pub(crate) etcd: quorate_etcd::Settings,
     pub(crate) json_gateway: bool,
-    pub(crate) is_login_required: bool,
-    pub(crate) are_permissions_required: bool,
+    pub(crate) requirements: Requirements,
     pub(crate) client_cert_user: bool,
     pub(crate) token_ttl: Duration,
     pub(crate) kv_quota_bytes: Option<u64>,
@@ -110,8 +110,7 @@ impl Default for StartOptions {
             compaction: None,
             etcd: quorate_etcd::Settings::default(),
             json_gateway: true,
-            is_login_required: false,
-            are_permissions_required: false,
+            requirements: Requirements::default(),
             client_cert_user: false,
             token_ttl: TOKEN_TTL,
             kv_quota_bytes: None,
@@ -167,9 +166,18 @@ impl StartOptions {
         secrets.map_err(|error| StartError::refused(Port::Peers, &own_config.peer_address, error.to_string()))
     }
 
+    /// Whether callers need a login even while authentication is off. This covers all addresses for clients and
+    /// operators, because a sidecar or a local load balancer makes any caller look local.
+    fn is_closed(&self, own_config: &MemberConfig) -> bool {
+        let is_on_network = self.listen.is_client_port_on_network(own_config)
+            || self.listen.is_operator_port_on_network(own_config);
+        let all_need_certificates =
+            self.tls.requires_client_certificates() && self.listen.plaintext_clients.is_empty();
+        is_on_network && !all_need_certificates && !self.is_client_port_open
+    }
+
     /// The embedding program's tasks and handlers run on `program`.
-    pub(crate) async fn start(mut self, program: Handle) -> Result<RunningReplica, StartError> {
-        self.is_login_required |= self.are_permissions_required;
+    pub(crate) async fn start(self, program: Handle) -> Result<RunningReplica, StartError> {
         let (config, storage) = self.validated_config()?;
         let own_config = own_member_config(&config);
         let secrets = self.secrets(&own_config)?;
@@ -223,6 +231,21 @@ impl StartOptions {
                 (store, Some(check))
             }
         };
+        let is_closed = self.is_closed(&own_config);
+        let needs_permissions_by_default = self.requirements.needs_permissions_by_default();
+        let risks = Risks {
+            lacks_built_in_logins: is_closed && secrets.is_none(),
+            // A store of the caller's is checked once the replica has started.
+            needs_permissions_by_default: needs_permissions_by_default && etcd_check.is_some(),
+        };
+        if let Some(why) = risks.check(&*store).await {
+            store.close().await;
+            return Err(StartError::refused(
+                Port::Clients,
+                &own_config.client_address,
+                why,
+            ));
+        }
         tls.save_generated()?;
         if self.compaction.is_none() && self.application.uses_tables() {
             tracing::warn!(
@@ -232,12 +255,12 @@ impl StartOptions {
         }
         warn_of_unknown_priority_names(&self.leader_priority_names, &config);
         let stats_store = Arc::clone(&store);
-        let requires_client_auth = self.is_login_required || self.tls.requires_client_certificates();
+        let is_login_required = is_closed || self.requirements.needs_login();
+        let requires_client_auth = is_closed || self.tls.requires_client_certificates();
         let (health, hooks) = self.application.health(&self.version, requires_client_auth);
-        let exposes_tables =
-            is_exposed && self.application.uses_tables() && !self.tls.requires_client_certificates();
+        let exposes_tables = is_exposed && self.application.uses_tables() && !requires_client_auth;
         let requests = Arc::new(RequestLog::new(self.request_log));
-        let environment = Environment {
+        let mut environment = Environment {
             requests: Arc::clone(&requests),
             etcd_version: self.etcd.version.release(),
             etcd_message_bytes_max: self.etcd.message_bytes_max(),
@@ -245,6 +268,8 @@ impl StartOptions {
             flush_times: Box::new(move || stats_store.stats().flush_times),
             clock: Arc::clone(&self.clock),
             requires_client_auth,
+            is_login_required,
+            logins: None,
             relay,
             program: hooks,
         };
@@ -268,14 +293,20 @@ impl StartOptions {
         };
         let scheme = tls.scheme();
         let tokens = TokenChecker::new(replica.clone(), Arc::clone(&self.clock), self.token_ttl)
-            .client_cert_user(self.client_cert_user);
+            .client_cert_user(self.client_cert_user)
+            .with_secrets(secrets.as_ref())
+            .closed(is_closed);
+        if is_closed || secrets.is_some() {
+            let tokens = tokens.clone();
+            environment.logins = Some(Arc::new(PortLogins { tokens, is_closed }));
+        }
         let authorizer = Arc::new(EtcdAuthorizer {
             tokens: tokens.clone(),
-            is_login_required: self.is_login_required,
-            are_permissions_required: self.are_permissions_required,
+            is_login_required,
+            are_permissions_required: self.requirements.needs_permissions(),
         });
         tls.report_expiries(&replica);
-        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.authenticates_peers()));
+        replica.set_auth_warnings(auth::warnings(is_login_required, tls.authenticates_peers()));
         // Hash passwords here, not on the runtime that serves clients, whose threads may have low priority.
         let hashing_runtime = Handle::current();
         let mut context = None;
@@ -308,7 +339,7 @@ impl StartOptions {
             let (started, routes) = self.application.start(
                 store,
                 own_config.name.clone(),
-                authorizer,
+                Arc::new(authorizer.for_program()),
                 self.clock,
                 &program,
                 routes.into(),
@@ -331,8 +362,18 @@ impl StartOptions {
             open_client_port = self.is_client_port_open,
             "replica started"
         );
+        if is_closed {
+            // etcd's clients match the text of its errors, so those cannot name the remedy.
+            tracing::info!(
+                "clients need a login, which `quorate secret login` prints; without one, etcd's clients get `user name is empty`"
+            );
+        }
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
+        tasks.spawn(tokens.note_start());
+        if needs_permissions_by_default {
+            tasks.spawn(lockout::check_permissions_after_start(replica.clone()));
+        }
         if exposes_tables {
             tasks.spawn(auth::warn_of_open_tables(replica.clone()));
         }

@@ -1,4 +1,7 @@
-//! Which methods the client port serves while operators have an address of their own.
+//! The classes of methods: for anyone, for workers, and for operators.
+//!
+//! The built-in worker's login gets the workers' methods. So does every caller of the client port, while operators have
+//! an address of their own.
 
 use quorate_api::v1::error_detail::Kind;
 use quorate_api::{status_with_detail, v1};
@@ -79,6 +82,19 @@ const CLASSES: &[(&str, &str, &str)] = &[
 const CATALOG_READS: &str = "DescribeDatabase HasDatabase ListDatabases DescribeCollection HasCollection \
     ListCollections DescribePartition HasPartition ListPartitions DescribeAlias HasAlias ListAliases";
 
+/// What a closed port serves without a login: the leader's address, the probes, the login itself, and the calls that
+/// the proxy makes on its own behalf. Its heartbeat needs the secret of a lease.
+const FOR_ANYONE: [&str; 8] = [
+    "/quorate.v1.Cluster/WatchTopology",
+    "/quorate.v1.Paths/Probe",
+    "/grpc.health.v1.Health/Check",
+    "/grpc.health.v1.Health/Watch",
+    "/etcdserverpb.Auth/Authenticate",
+    "/quorate.proxy.v1.Proxy/Hello",
+    "/quorate.proxy.v1.Proxy/Features",
+    "/quorate.proxy.v1.Proxy/Heartbeat",
+];
+
 /// The beginnings of the coordinator API's paths that every replica serves itself.
 const SERVED_BY_ANY_REPLICA: [&str; 8] = [
     "/quorate.v1.Activity/",
@@ -91,15 +107,43 @@ const SERVED_BY_ANY_REPLICA: [&str; 8] = [
     "/quorate.v1.Watch/",
 ];
 
-/// The extension of a request that came in at a port that serves only workers. It survives forwarding.
+/// The extension of a request that may call only the workers' methods. It survives forwarding.
 #[derive(Debug, Clone, Copy)]
-pub struct WorkersOnly;
+pub enum WorkersOnly {
+    /// It came in at a port that serves only workers.
+    Port,
+    /// It has the built-in worker's login.
+    Login,
+}
 
 impl WorkersOnly {
     /// Fails unless workers may call the built-in method at `path`.
     pub fn check(self, path: &str) -> Result<(), Status> {
-        is_for_workers(path).then_some(()).ok_or_else(denial)
+        match self {
+            _ if is_for_workers(path) => Ok(()),
+            Self::Port => Err(denial()),
+            Self::Login => Err(refusal(
+                Code::PermissionDenied,
+                "the login quorate-worker has only a worker's rights; use the one that `quorate secret login operator` prints",
+            )),
+        }
     }
+}
+
+pub(crate) fn is_for_anyone(path: &str) -> bool {
+    FOR_ANYONE.contains(&path)
+}
+
+/// The handlers of these methods check their callers, and fail as etcd does.
+pub(crate) fn is_of_etcd(path: &str) -> bool {
+    [
+        "/etcdserverpb.",
+        "/v3electionpb.",
+        "/v3lockpb.",
+        "/quorate.proxy.",
+    ]
+    .iter()
+    .any(|start| path.starts_with(start))
 }
 
 pub(crate) fn is_for_workers(path: &str) -> bool {
@@ -114,18 +158,22 @@ pub(crate) fn is_redirected(path: &str) -> bool {
     path.starts_with("/quorate.v1.") && !SERVED_BY_ANY_REPLICA.iter().any(|start| path.starts_with(start))
 }
 
-pub(crate) fn service_and_method(path: &str) -> Option<(&str, &str)> {
+pub(crate) fn is_of_service(path: &str, services: &[&str]) -> bool {
+    service_and_method(path).is_some_and(|(service, _)| services.contains(&service))
+}
+
+fn service_and_method(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix('/')?.rsplit_once('/')
 }
 
 pub(crate) const DENIAL: &str = "this port serves only workers; use a replica's operator_address";
 
 pub(crate) fn denial() -> Status {
-    status_with_detail(
-        Code::PermissionDenied,
-        DENIAL,
-        Kind::Refused(v1::Refused::default()),
-    )
+    refusal(Code::PermissionDenied, DENIAL)
+}
+
+fn refusal(code: Code, message: &str) -> Status {
+    status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 
 #[cfg(test)]

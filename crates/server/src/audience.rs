@@ -36,7 +36,7 @@ impl Entrance {
         match &self.audience {
             Audience::Everyone => self.forwarder.call(request),
             Audience::Workers(_) if access::is_for_workers(path) || self.is_of_program(path) => {
-                request.extensions_mut().insert(WorkersOnly);
+                request.extensions_mut().insert(WorkersOnly::Port);
                 self.forwarder.call(request)
             }
             Audience::Workers(denying) => denying.call(request),
@@ -58,6 +58,6 @@ impl Entrance {
     }
 
     fn is_of_program(&self, path: &str) -> bool {
-        access::service_and_method(path).is_some_and(|(service, _)| self.program_services.contains(&service))
+        access::is_of_service(path, &self.program_services)
     }
 }

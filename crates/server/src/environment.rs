@@ -6,6 +6,7 @@ use quorate_host::Clock;
 use quorate_machine::StateImage;
 use quorate_types::Histogram;
 
+use crate::admission::Logins;
 use crate::relay::Relay;
 use crate::requests::RequestLog;
 
@@ -24,15 +25,26 @@ pub struct Environment {
     pub flush_times: Box<dyn Fn() -> Histogram + Send + Sync>,
     /// The replica's wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Whether clients need a login or a certificate to read the catalog. If so, the console and the metrics,
-    /// which require neither, hide the names of workers, collections and elected roles.
+    /// Whether clients need a login or a certificate even while authentication is off.
     pub requires_client_auth: bool,
+    /// Whether they need a login to read the catalog while it is on.
+    pub is_login_required: bool,
+    /// `None` if the replica is not closed and has no built-in logins.
+    pub logins: Option<Arc<dyn Logins>>,
     /// The relay to which the client port diverts tunnels.
     pub relay: Relay,
     /// Gets the record of each request.
     pub requests: Arc<RequestLog>,
     /// What the embedding program adds.
     pub program: ProgramHooks,
+}
+
+impl Environment {
+    /// The console and the metrics need no login, so they hide the names that a client needs one to see.
+    pub(crate) fn hides_names(&self, image: Option<&StateImage>) -> bool {
+        self.requires_client_auth
+            || self.is_login_required && image.is_none_or(|image| image.kv_auth().is_on())
+    }
 }
 
 /// The services, metrics and state of the program that embeds the replica.

@@ -7,6 +7,7 @@
 //! - `server` accepts connections, and starts and stops everything.
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.
 //! - `audience` separates workers from operators, by the classes of methods in `access`.
+//! - `admission` requires a login at a closed replica, by the same classes.
 //! - `divert` detects a request for a tunnel to the leader, and `relay` serves it.
 //! - `forwarding` passes a call on to the replica that its header names.
 //! - `requests` logs slow and audited requests, and counts those of each client.
@@ -15,6 +16,7 @@
 
 mod accept;
 mod access;
+mod admission;
 mod audience;
 mod authority;
 pub mod cluster_status;
@@ -41,6 +43,7 @@ pub mod tables;
 
 pub use accept::accept;
 pub use access::WorkersOnly;
+pub use admission::Logins;
 pub use console::report::program_report_of;
 pub use descriptors::check_descriptors;
 pub use divert::divert_tunnels;

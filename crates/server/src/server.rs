@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::accept::{ConnectionLimits, accept, accept_with_permits};
+use crate::admission::Admission;
 use crate::audience::{Audience, Entrance};
 use crate::connection_end::{EndRecordingStream, classify};
 use crate::console::{Console, ConsoleSources};
@@ -124,8 +125,17 @@ impl Server {
             &server.lifecycle,
             health::routes(replica.clone(), stopping.clone(), &program.descriptors),
         );
+        let program_services: Arc<[_]> = program.services.as_slice().into();
+        let admission = environment.logins.clone().map(|logins| Admission {
+            logins,
+            program_services: Arc::clone(&program_services),
+        });
+        let routes = match &admission {
+            Some(admission) => admission.guard(services.routes),
+            None => services.routes,
+        };
         let routes = MeteredRoutes::new(
-            services.routes.prepare(),
+            routes.prepare(),
             Arc::clone(&environment.requests),
             &program.services,
             &program.descriptors,
@@ -150,7 +160,7 @@ impl Server {
             listener: listeners.http.as_ref().and_then(|http| http.local_address().ok()),
         });
         tasks.spawn(abort.clone().run_until_cancelled_owned(console_task));
-        let forwarder = Forwarder::new(replica.clone(), routes.clone(), &server.lifecycle);
+        let forwarder = Forwarder::new(replica.clone(), routes.clone(), admission, &server.lifecycle);
         let receiver = Receiver {
             replica: replica.clone(),
             routes: routes.clone(),
@@ -159,7 +169,6 @@ impl Server {
             abort: abort.clone(),
         };
         tasks.spawn(receiver.run());
-        let program_services: Arc<[_]> = environment.program.services.as_slice().into();
         let routers = http::routers(replica, routes.clone(), environment, console);
         let serve_port = |listener, audience, http_routes| {
             let entrance = Entrance {

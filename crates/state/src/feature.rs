@@ -80,5 +80,8 @@ pub const CRASH_COUNTS: u32 = 14;
 /// A new payload can be a prepared move, and a promoted copy that hangs gives way to another.
 pub const PREPARED_UPDATES: u32 = 14;
 
+/// Changes no command. It shows that every replica has had `require_permissions` true by default.
+pub const PERMISSIONS_BY_DEFAULT: u32 = 15;
+
 /// The highest level that this binary supports.
 pub const FEATURE_LEVEL_MAX: u32 = 14;

@@ -106,7 +106,8 @@ fn supervisor(arguments: Arguments) -> Result<LocalBoxFuture<'static, Result<u8,
         connection,
         ..
     } = arguments;
-    let connect: ClientFactory = Box::new(move || connection.client().map_err(|failure| failure.to_string()));
+    let connect: ClientFactory =
+        Box::new(move || connection.worker_client().map_err(|failure| failure.to_string()));
     let Some(path) = config else {
         let settings = flags.into_settings(role.unwrap_or_default(), name, vec![checks])?;
         return Ok(quorate_supervisor::run(settings, connect, None));

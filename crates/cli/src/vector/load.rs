@@ -8,7 +8,7 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
 use serde_json::json;
 
-use crate::connect::ConnectionFlags;
+use crate::connect::{ConnectionFlags, require_catalog_read};
 use crate::exit::Failure;
 use crate::vector::selector::DatabaseFlag;
 use crate::write_result::outcome_line;
@@ -91,6 +91,9 @@ async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure>
         in_database,
         partitions,
     } = &arguments.target;
+    if arguments.wait {
+        require_catalog_read(client).await?;
+    }
     let replicas = arguments.replicas.unwrap_or(0);
     let query = client.query();
     if partitions.is_empty() {

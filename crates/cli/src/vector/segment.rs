@@ -10,7 +10,7 @@ use quorate_client::{Client, v1};
 use serde::Serialize;
 use tokio::time::sleep;
 
-use crate::connect::ConnectionFlags;
+use crate::connect::{ConnectionFlags, require_catalog_read};
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::vector::placement::explain_command;
@@ -181,6 +181,7 @@ async fn flush(
     segment_ids: Vec<u64>,
     deadline: Option<Instant>,
 ) -> Result<(), Failure> {
+    require_catalog_read(client).await?;
     let (data, collection_id) = (client.data(), selector.clone().id(client).await?);
     let until_segment_id = if collection_id == ALL_COLLECTIONS {
         let response = data.flush_all(v1::FlushAllRequest::default()).await?;

@@ -11,7 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
 use serde::Serialize;
 
-use crate::connect::ConnectionFlags;
+use crate::connect::{ConnectionFlags, require_catalog_read};
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
@@ -168,6 +168,9 @@ async fn drain(
     selector: &WorkerSelector,
     deadline: Option<Instant>,
 ) -> Result<(), Failure> {
+    if deadline.is_some() {
+        require_catalog_read(client).await?;
+    }
     let worker = Some(selector.to_proto());
     let worker_id = client
         .workers()

@@ -2,11 +2,17 @@
 
 use std::time::Duration;
 
+use quorate_api::authpb::{Permission, permission};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
-use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+use quorate_api::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
+    AuthUserGrantRoleRequest,
+};
 use tokio::time::{sleep, timeout};
 
-use crate::test_cluster::{TIMEOUT, TestCluster, run};
+use crate::test_cluster::{TIMEOUT, TestCluster, run, run_quorate, words};
+
+pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
 pub(crate) async fn enable_auth(address: &str) {
     let address = format!("http://{address}");
@@ -36,7 +42,7 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
     let save = ["snapshot", "save", backup.to_str().unwrap(), "--force"];
 
     let failures: [(&[&str], i32, &str); 4] = [
-        (&[], 1, "needs a login; check --user"),
+        (&[], 1, "`quorate secret login` prints; check --user"),
         (&["--user", "root:guess"], 1, "wrong user name or password"),
         (&["--user", "root"], 2, "--user: no password"),
         (&["--password-file", file], 2, "--password-file needs --user"),
@@ -59,7 +65,7 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_and_the_log_warn_if_login_or_tls_is_not_required() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = TestCluster::with_flags(1, &["--require-login=false"]).await;
     assert!(!cluster.succeeds(&["status"]).contains("authentication is on"));
     enable_auth(&cluster.local.seeds()[0]).await;
     let warns = |text: &str| text.contains("require_login") && text.contains("tls_cert");
@@ -122,8 +128,8 @@ async fn root_lists_and_removes_a_member_that_has_not_started() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_user_can_find_the_leader_while_permissions_are_required() {
-    let cluster = TestCluster::with_flags(1, &["--require-permissions"]).await;
+async fn anyone_can_find_the_leader_while_permissions_are_required() {
+    let cluster = TestCluster::start(1).await;
     let address = &cluster.local.seeds()[0];
     let add = AuthUserAddRequest {
         name: "worker".to_owned(),
@@ -135,6 +141,81 @@ async fn any_user_can_find_the_leader_while_permissions_are_required() {
     enable_auth(address).await;
     let shown = cluster.succeeds(&["leader", "show", "--user", "worker:word"]);
     assert!(shown.contains(address), "{shown}");
+    assert_eq!(cluster.succeeds(&["leader", "show"]), shown);
     let error = cluster.fails(&["leader", "show", "--user", "worker:guess"]);
     assert!(error.contains("wrong user name or password"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_logs_in_with_the_secret_unless_it_has_a_user() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, SECRET).unwrap();
+    let secret = ["--secret-file", file.path().to_str().unwrap()];
+    let cluster = TestCluster::with_flags(1, &secret).await;
+    enable_auth(&cluster.local.seeds()[0]).await;
+    let put = |flags: &[&'static str]| [&words("pool put p k"), flags].concat();
+    assert!(cluster.fails(&put(&[])).contains("needs a login"));
+    cluster.succeeds(&[&put(&[])[..], &secret].concat());
+    for (name, value) in [("QUORATE_SECRET", SECRET), ("QUORATE_SECRET_FILE", secret[1])] {
+        let mut command = cluster.command(&put(&[]));
+        command.env(name, value);
+        assert_eq!(run(command).code, Some(0), "{name}");
+    }
+
+    let login = |name| run_quorate(&[&["secret", "login", name][..], &secret].concat()).out;
+    let (worker, operator) = (login("worker"), login("operator"));
+    cluster.succeeds(&[&put(&[])[..], &["--user", operator.trim_end()]].concat());
+    let error = cluster.fails(&[&put(&[])[..], &secret, &["--user", worker.trim_end()]].concat());
+    assert!(error.contains("only a worker's rights"), "{error}");
+    run_quorate(&words("secret login worker")).assert_failed(2, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_may_only_write_fails_before_a_change_whose_result_it_must_read() {
+    let cluster = TestCluster::start(1).await;
+    let address = &cluster.local.seeds()[0];
+    let mut auth = AuthClient::connect(format!("http://{address}")).await.unwrap();
+    let name = || "writer".to_owned();
+    let add = AuthUserAddRequest {
+        name: name(),
+        password: name(),
+        ..AuthUserAddRequest::default()
+    };
+    auth.user_add(add).await.unwrap();
+    auth.role_add(AuthRoleAddRequest { name: name() }).await.unwrap();
+    let perm = Some(Permission {
+        perm_type: permission::Type::Write.into(),
+        key: "/quorate/".into(),
+        range_end: "/quorate0".into(),
+    });
+    auth.role_grant_permission(AuthRoleGrantPermissionRequest { name: name(), perm })
+        .await
+        .unwrap();
+    auth.user_grant_role(AuthUserGrantRoleRequest {
+        user: name(),
+        role: name(),
+    })
+    .await
+    .unwrap();
+    enable_auth(address).await;
+
+    let state = || {
+        ["pool policy p", "balance status"]
+            .map(|line| cluster.succeeds(&words(&format!("{line} --user root:se:cret"))))
+    };
+    let before = state();
+    // The last three name nothing that exists, so their change would fail with another error.
+    for line in [
+        "pool policy p --standbys 1",
+        "balance pause",
+        "segment flush --all",
+        "pool drain p w --wait",
+        "workers drain w --wait",
+        "load c --wait",
+    ] {
+        let error = cluster.fails(&words(&format!("{line} --user writer:writer")));
+        assert!(error.contains("grant-permission ROLE read "), "{line}: {error}");
+    }
+    assert_eq!(state(), before);
+    cluster.succeeds(&words("pool put p k --user writer:writer"));
 }

@@ -126,6 +126,8 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
         .env_remove("QUORATE_TLS_KEY")
         .env_remove("QUORATE_USER")
         .env_remove("QUORATE_PASSWORD_FILE")
+        .env_remove("QUORATE_SECRET")
+        .env_remove("QUORATE_SECRET_FILE")
         .stdin(Stdio::null());
     command
 }

@@ -198,8 +198,6 @@ fn etcd_defaults(name: &str, has_secret: bool) -> RawSettings {
         ("log-format", "json"),
         ("open-peer-port", is_open),
         ("open-client-port", is_open),
-        // In etcd, `auth enable` protects everything on the client port.
-        ("require-login", "true"),
     ] {
         values.set(setting, value, format!("the default of {setting}"));
     }

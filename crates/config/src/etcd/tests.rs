@@ -137,7 +137,6 @@ fn flags_become_the_settings_of_serve() {
         ("log-format", "json"),
         ("open-peer-port", "true"),
         ("open-client-port", "true"),
-        ("require-login", "true"),
     ];
     for (line, want) in cases {
         let mut values = RawSettings::default();

@@ -36,7 +36,9 @@ async fn check_login(
     if rule_of(request.uri().path()).is_some_and(|rule| rule != Rule::Anyone) {
         let metadata = MetadataMap::from_headers(request.headers().clone());
         let deadline = deadline::for_call(&metadata);
-        if let Err(error) = authorizer.require_login(&metadata, deadline).await {
+        if !authorizer.is_exempt(&metadata, deadline).await
+            && let Err(error) = authorizer.require_login(&metadata, deadline).await
+        {
             return status::unauthorized(error).into_http();
         }
     }

@@ -1,29 +1,35 @@
 //! Checks etcd's auth tokens for the coordinator API, which shares the client port.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_host::request::{Fact, note};
 use quorate_host::{BoxFuture, Clock};
-use quorate_kv::{KvAuthError, KvOp, KvPut, KvRange, KvRequirement, KvTxn};
+use quorate_kv::{KV_ROOT, KvAuthError, KvOp, KvPut, KvRange, KvRequirement, KvTxn};
 use quorate_machine::StateImage;
-use quorate_replica::Replica;
+use quorate_replica::{Readiness, Replica};
+use quorate_tls::{BuiltInLogin, Secrets};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tower::util::MapRequestLayer;
 
+use super::built_in::BuiltInKeys;
 use super::credentials::Credentials;
-use super::freshness::BARRIER_VALID_FOR;
+use super::freshness::{BARRIER_VALID_FOR, has_root};
 use super::guard::AuthGuard;
 use crate::rejection::Denied;
 
-/// Checks requests against etcd's users, and permits everything while authentication is off. Cheap to clone.
+/// Checks requests against etcd's users and the built-in logins. Unless it is closed, it permits everything while
+/// authentication is off. Cheap to clone.
 #[derive(Clone)]
 pub struct TokenChecker {
     replica: Replica,
     pub(crate) guard: AuthGuard,
     client_cert_auth_enabled: bool,
+    has_caught_up: Arc<AtomicBool>,
 }
 
 impl TokenChecker {
@@ -35,7 +41,72 @@ impl TokenChecker {
             replica,
             guard: AuthGuard::with_clock(clock, token_ttl),
             client_cert_auth_enabled: false,
+            has_caught_up: Arc::default(),
         }
+    }
+
+    /// Accepts the built-in logins of these secrets.
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Option<&Secrets>) -> Self {
+        self.guard.built_in_keys = Arc::new(secrets.map(BuiltInKeys::new).unwrap_or_default());
+        self
+    }
+
+    /// If true, callers need a login even while authentication is off. The default is false.
+    #[must_use]
+    pub fn closed(mut self, is_closed: bool) -> Self {
+        self.guard.is_closed = is_closed;
+        self
+    }
+
+    /// Tells [`Self::is_exempt`] when the replica has caught up after its start, even if no call comes until a failover.
+    pub async fn note_start(self) {
+        if self.replica.started().await.is_ok() {
+            self.has_caught_up.store(true, Relaxed);
+        }
+    }
+
+    /// Whether a call needs no check against a recent state: it has a built-in login, or the port is open and the
+    /// cluster has no user root, without whom authentication is off. Such a call thus needs no leader.
+    pub fn is_exempt(&self, metadata: &MetadataMap, deadline: Instant) -> BoxFuture<'_, bool> {
+        let is_built_in = self.guard.live_built_in(&Credentials::of(metadata)).is_some();
+        Box::pin(async move { is_built_in || !self.guard.is_closed && self.lacks_root(deadline).await })
+    }
+
+    /// The state of a replica that is joining or restarting can be of any age, so it needs a confirmation first.
+    async fn lacks_root(&self, deadline: Instant) -> bool {
+        if self.has_caught_up.load(Relaxed) || self.replica.readiness() == Readiness::Ready {
+            return self.replica.stale_image().is_ok_and(|image| !has_root(&image));
+        }
+        let recent = self.guard.recent_state(&self.replica, deadline).await;
+        recent.is_ok_and(|recent| !has_root(&recent.image))
+    }
+
+    /// The built-in login of the caller's token, and whether that token is still valid.
+    #[must_use]
+    pub fn built_in_login(&self, metadata: &MetadataMap) -> Option<(BuiltInLogin, bool)> {
+        let (proof, token) = self.guard.built_in(&Credentials::of(metadata))?;
+        note(Fact::User(proof.login.name()));
+        Some((proof.login, self.guard.is_live(&token)))
+    }
+
+    /// Like [`Self::require_login`], but never waits for a leader.
+    pub fn require_local_login(
+        &self,
+        metadata: &MetadataMap,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), Denied>> {
+        let (credentials, need) = (Credentials::of(metadata), KvRequirement::Authenticated);
+        Box::pin(async move {
+            if credentials.token.is_some() && self.replica.readiness() == Readiness::Ready {
+                return self
+                    .guard
+                    .require_local(&self.replica, &credentials, &need, deadline)
+                    .await;
+            }
+            let image = self.replica.stale_image().map_err(Denied::Unavailable)?;
+            self.guard.authorize(&image, &credentials, &need).map(drop)
+        })
     }
 
     /// Enables authentication by client certificate in [`Self::with_certificate_users`]. Off by default.
@@ -132,12 +203,26 @@ impl TokenChecker {
         checked.map_err(|denied| self.prompt_for_login(credentials, denied))
     }
 
-    /// The caller's user name in `image`, or `None` while authentication is off.
-    pub fn user(&self, image: &StateImage, metadata: &MetadataMap) -> Result<Option<String>, Denied> {
-        let caller =
-            self.guard
-                .authorize(image, &Credentials::of(metadata), &KvRequirement::Authenticated)?;
-        Ok(caller.map(|caller| caller.user))
+    /// The caller's user name and roles in `image`, or `None` if no login is needed.
+    pub fn user(
+        &self,
+        image: &StateImage,
+        metadata: &MetadataMap,
+    ) -> Result<Option<(String, Vec<String>)>, Denied> {
+        let credentials = Credentials::of(metadata);
+        let caller = self
+            .guard
+            .authorize(image, &credentials, &KvRequirement::Authenticated)?;
+        Ok(caller.map(|caller| match self.guard.built_in(&credentials) {
+            Some((proof, _)) => {
+                let root = (proof.login == BuiltInLogin::Operator).then(|| KV_ROOT.to_owned());
+                (proof.login.name().to_owned(), Vec::from_iter(root))
+            }
+            None => {
+                let roles = image.kv_auth().user(&caller.user).map(|user| user.roles.clone());
+                (caller.user, roles.unwrap_or_default())
+            }
+        }))
     }
 
     /// Checks that the caller has the root role now. Fails if no leader confirms the state by `deadline`.

@@ -52,10 +52,10 @@ impl Credentials {
             .is_some_and(|hash| image.kv_leases().secret_hash(lease) == Some(hash))
     }
 
-    /// The token, if this cluster signed it and its user's password is unchanged. It may have expired.
+    /// A stored user's token, if authentication is on and the user's password is unchanged. It may have expired.
     pub(super) fn verified_token(&self, image: &StateImage) -> Option<Token> {
         let auth = image.kv_auth();
         let token = token::verify(auth.signing_key()?, self.token.as_deref()?)?;
-        auth.current_user(&token.caller).is_some().then_some(token)
+        (auth.is_on() && auth.current_user(&token.caller).is_some()).then_some(token)
     }
 }

@@ -123,6 +123,9 @@ fn fallback_state<R: ReplicaApi>(replica: &R) -> Option<StateImage> {
         return None;
     }
     let image = replica.read_stale().ok()?;
-    let has_root = image.kv_auth().user(KV_ROOT).is_some();
-    (!has_root).then_some(image)
+    (!has_root(&image)).then_some(image)
+}
+
+pub(super) fn has_root(image: &StateImage) -> bool {
+    image.kv_auth().user(KV_ROOT).is_some()
 }

@@ -4,18 +4,23 @@
 //! A read is checked against the state that it is served from. Any other request is checked against a state
 //! that [`super::freshness`] has confirmed to be recent. A request that an older state denies is checked
 //! again on the current state, so a login or a new permission takes effect on all replicas at once.
+//!
+//! A caller is a stored user or a [built-in login](super::built_in). It needs to be one if authentication is on, or if
+//! the port is closed. Stored users count only while authentication is on.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::Clock;
 use quorate_host::request::{Fact, note};
-use quorate_kv::{KvAuthError, KvCaller, KvRequirement, KvSigningKey};
+use quorate_kv::{KV_ROOT, KvAuthError, KvCaller, KvRequirement, KvSigningKey};
 use quorate_machine::StateImage;
 use quorate_replica::Unavailable;
+use quorate_tls::BuiltInLogin;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::built_in::{BuiltInKeys, Proof};
 use super::certificate::CertificateTokens;
 use super::clock::TokenClock;
 use super::credentials::Credentials;
@@ -26,6 +31,9 @@ use crate::error;
 use crate::rejection::Denied;
 use crate::replica_api::ReplicaApi;
 
+/// A built-in login needs no leader, so it waits only this long for the leader's clock.
+const BUILT_IN_CLOCK_WAIT: Duration = Duration::from_millis(500);
+
 /// Checks the credentials and permissions of requests. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct AuthGuard {
@@ -33,6 +41,11 @@ pub(crate) struct AuthGuard {
     freshness: Arc<Freshness>,
     clock: Arc<TokenClock>,
     pub(super) certificates: Arc<CertificateTokens>,
+    pub(super) built_in_keys: Arc<BuiltInKeys>,
+    /// Callers need a login even while authentication is off.
+    pub(super) is_closed: bool,
+    /// False for the etcd API. On the others, the server limits the built-in worker to a worker's methods.
+    pub(super) admits_worker: bool,
 }
 
 impl AuthGuard {
@@ -47,7 +60,21 @@ impl AuthGuard {
             freshness: Arc::default(),
             clock: Arc::new(TokenClock::new(clock)),
             certificates: Arc::new(CertificateTokens::new()),
+            built_in_keys: Arc::default(),
+            is_closed: false,
+            admits_worker: true,
         }
+    }
+
+    pub(crate) fn for_etcd_api(&self) -> Self {
+        Self {
+            admits_worker: false,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn needs_login(&self, image: &StateImage) -> bool {
+        self.is_closed || image.kv_auth().is_on()
     }
 
     pub(super) async fn synchronize_clock<R: ReplicaApi>(&self, replica: &R, deadline: Instant) {
@@ -58,7 +85,20 @@ impl AuthGuard {
         token::issue(signing_key, caller, self.clock.issue_ms())
     }
 
-    /// A new token and its lifetime. `None` if authentication is off or the caller has no signed token.
+    pub(super) async fn issue_built_in_token<R: ReplicaApi>(
+        &self,
+        replica: &R,
+        proof: Proof<'_>,
+        deadline: Instant,
+    ) -> String {
+        if replica.leadership().borrow().leader.is_some() {
+            let deadline = deadline.min(Instant::now() + BUILT_IN_CLOCK_WAIT);
+            self.synchronize_clock(replica, deadline).await;
+        }
+        proof.issue_token(self.clock.issue_ms())
+    }
+
+    /// A new token and its lifetime. `None` if the caller has no token that counts.
     pub(crate) async fn renew_token<R: ReplicaApi>(
         &self,
         replica: &R,
@@ -73,8 +113,14 @@ impl AuthGuard {
             &KvRequirement::Authenticated,
             deadline,
         );
+        let caller = caller.await?;
+        // Also while no login is needed, so that the token stays fresh for a replica whose port is closed.
+        if let Some(proof) = self.live_built_in(credentials) {
+            let token = self.issue_built_in_token(replica, proof, deadline).await;
+            return Ok(Some((token, self.usage.ttl)));
+        }
         let (Some(_), Some(old), Some(signing_key)) = (
-            caller.await?,
+            caller,
             credentials.verified_token(&image),
             image.kv_auth().signing_key(),
         ) else {
@@ -89,7 +135,51 @@ impl AuthGuard {
         self.certificates.caller(credentials.token.as_deref()?)
     }
 
-    fn caller(&self, image: &StateImage, credentials: &Credentials) -> Result<Option<KvCaller>, Denied> {
+    /// The token of a built-in login, which may have expired.
+    pub(super) fn built_in(&self, credentials: &Credentials) -> Option<(Proof<'_>, Token)> {
+        self.built_in_keys.verify_token(credentials.token.as_deref()?)
+    }
+
+    pub(super) fn live_built_in(&self, credentials: &Credentials) -> Option<Proof<'_>> {
+        let (proof, _) = self
+            .built_in(credentials)
+            .filter(|(_, token)| self.is_live(token))?;
+        note(Fact::User(proof.login.name()));
+        Some(proof)
+    }
+
+    /// The state machine knows only stored users, so a write is logged as one of root, with a login that never gets old.
+    /// That user exists whenever authentication is on. The worker never gets to write.
+    pub(super) fn authorize_built_in(
+        &self,
+        login: BuiltInLogin,
+        need: &KvRequirement<'_>,
+    ) -> Result<KvCaller, Denied> {
+        let user = match (login, need) {
+            (BuiltInLogin::Operator, _) => KV_ROOT,
+            (BuiltInLogin::Worker, KvRequirement::Authenticated | KvRequirement::Txn(_))
+                if self.admits_worker =>
+            {
+                login.name()
+            }
+            (BuiltInLogin::Worker, _) => return Err(Denied::NotPermitted(KvAuthError::PermissionDenied)),
+        };
+        Ok(KvCaller {
+            user: user.to_owned(),
+            revision: u64::MAX,
+        })
+    }
+
+    pub(super) fn is_live(&self, token: &Token) -> bool {
+        self.usage
+            .check_and_refresh(token, self.clock.check_ms(), Instant::now())
+    }
+
+    fn stored_caller(
+        &self,
+        image: &StateImage,
+        credentials: &Credentials,
+    ) -> Result<Option<KvCaller>, Denied> {
         if credentials.token.is_none() {
             return Ok(None);
         }
@@ -99,25 +189,32 @@ impl AuthGuard {
                 None => Err(Denied::NotPermitted(KvAuthError::PermissionDenied)),
             };
         }
-        let is_live = |token: &Token| {
-            self.usage
-                .check_and_refresh(token, self.clock.check_ms(), Instant::now())
-        };
-        let token = credentials.verified_token(image).filter(is_live);
+        let token = credentials
+            .verified_token(image)
+            .filter(|token| self.is_live(token));
         token.map(|token| Some(token.caller)).ok_or(Denied::InvalidToken)
     }
 
-    /// Checks the caller's permission in `image`. Returns the caller, or `None` if authentication is off.
+    /// Checks the caller's permission in `image`. Returns the caller, or `None` if no login is needed.
     pub(super) fn authorize(
         &self,
         image: &StateImage,
         credentials: &Credentials,
         need: &KvRequirement<'_>,
     ) -> Result<Option<KvCaller>, Denied> {
-        if !image.kv_auth().is_on() {
+        if !self.needs_login(image) {
             return Ok(None);
         }
-        let caller = self.caller(image, credentials)?;
+        if let Some(proof) = self.live_built_in(credentials) {
+            return self.authorize_built_in(proof.login, need).map(Some);
+        }
+        if !image.kv_auth().is_on() {
+            return Err(match credentials.token {
+                Some(_) => Denied::InvalidToken,
+                None => Denied::NotPermitted(KvAuthError::UserEmpty),
+            });
+        }
+        let caller = self.stored_caller(image, credentials)?;
         if let Some(caller) = &caller {
             note(Fact::User(&caller.user));
         }
@@ -138,7 +235,9 @@ impl AuthGuard {
         deadline: Instant,
     ) -> Result<Option<KvCaller>, Denied> {
         let result = self.authorize(image, credentials, need);
-        if result != Err(Denied::InvalidToken) || credentials.verified_token(image).is_none() {
+        let is_signed =
+            || credentials.verified_token(image).is_some() || self.built_in(credentials).is_some();
+        if result != Err(Denied::InvalidToken) || !is_signed() {
             return result;
         }
         Box::pin(self.clock.synchronize(replica, deadline)).await;
@@ -242,6 +341,9 @@ impl AuthGuard {
         let image = image.map_err(Denied::Unavailable)?;
         // `authorize` comes first, because it extends the life of a token that has not expired.
         let is_permitted = self.authorize(&image, credentials, &need).is_ok()
+            || self
+                .built_in(credentials)
+                .is_some_and(|(proof, _)| self.authorize_built_in(proof.login, &need).is_ok())
             || credentials.verified_token(&image).is_some_and(|token| {
                 note(Fact::User(&token.caller.user));
                 image.kv_permits(Some(&token.caller), &need).is_ok()
@@ -264,7 +366,7 @@ impl AuthGuard {
         need: &KvRequirement<'_>,
         deadline: Instant,
     ) -> Result<StateImage, Status> {
-        if !image.kv_auth().is_on() {
+        if !self.needs_login(&image) {
             return Ok(image);
         }
         let admitted = self

@@ -10,6 +10,7 @@
 //! The other services pass a request's `credentials` to the `guard`, which authorises it. `freshness` chooses
 //! the state to check against, `expiry` tracks when tokens expire, and `proposal` adds the caller to a write.
 
+mod built_in;
 mod certificate;
 mod checker;
 mod clock;
@@ -40,6 +41,7 @@ use quorate_host::entropy;
 use quorate_kv::{KvAuthChange, KvAuthError, KvCaller, KvPassword, KvReply, KvRequirement, KvSigningKey};
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_state::feature::ETCD_OPERATIONS;
+use quorate_tls::BuiltInLogin;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -187,11 +189,12 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     }
 
     /// As in etcd 3.7, a client can ask whether it has to log in. A token that it sends must be valid.
+    /// A closed port tells a caller without a login nothing.
     async fn auth_status(&self, request: Request<AuthStatusRequest>) -> RpcResult<AuthStatusResponse> {
         let metadata = request.metadata();
         let credentials = Credentials::of(metadata);
         let has_token = credentials.token.is_some() && self.guard.certificate_user(&credentials).is_none();
-        let (header, image) = if has_token {
+        let (header, image) = if has_token || self.guard.is_closed {
             self.authorized_read(metadata, &KvRequirement::Authenticated)
                 .await?
         } else {
@@ -211,13 +214,25 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         let hash_deadline = deadline::for_password(request.metadata());
         let is_rescue = rescue::is_marked(request.extensions());
         let AuthenticateRequest { name, password } = request.into_inner();
+        if let Some(proof) = self.guard.built_in_keys.verify_password(&name, &password) {
+            let token = self
+                .guard
+                .issue_built_in_token(&self.replica, proof, deadline)
+                .await;
+            let header = Some(self.header(&self.replica.local_image()?));
+            return Ok(Response::new(AuthenticateResponse { header, token }));
+        }
         let image = match is_rescue {
             true => self.replica.local_image()?,
             false => self.current_image(deadline).await?,
         };
         let auth = image.kv_auth();
         if !auth.is_on() {
-            return Err(error::auth_not_enabled());
+            // After "not enabled", a client would go on without a token.
+            return Err(match self.guard.is_closed {
+                true => error::auth_failed(),
+                false => error::auth_not_enabled(),
+            });
         }
         let user = auth.user(&name).ok_or_else(error::auth_failed)?;
         if user.no_password {
@@ -249,6 +264,9 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         let deadline = deadline::of(request.metadata());
         let credentials = Credentials::of(request.metadata());
         let request = request.into_inner();
+        if BuiltInLogin::named(&request.name).is_some() {
+            return Err(error::built_in_name());
+        }
         let no_password = request.options.is_some_and(|options| options.no_password);
         let password = if no_password {
             None

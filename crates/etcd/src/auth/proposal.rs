@@ -6,7 +6,7 @@
 //! can fetch only its own results, and never those of a replica or of the coordinator API.
 
 use quorate_host::request::{Fact, note};
-use quorate_kv::{KvAuthError, KvCommand, KvRejection};
+use quorate_kv::{KvAuthError, KvCommand, KvRejection, KvRequirement};
 use quorate_machine::{Command, Rejection, Reply, RequestId, StateImage};
 use quorate_replica::FencedProgram;
 use quorate_state::feature::FENCED_WRITES;
@@ -39,7 +39,13 @@ impl AuthGuard {
         if credentials.has_request_id() {
             return Box::pin(self.propose_proxied(replica, credentials, command, deadline)).await;
         }
-        if !replica.auth_is_on() {
+        // The operator's rights do not depend on the state, so this saves the `StateImage` too.
+        if let Some(proof) = self.live_built_in(credentials)
+            && let Ok(root) = self.authorize_built_in(proof.login, &KvRequirement::Root)
+        {
+            return replica_api::propose(replica, Command::AsUser(root, Box::new(command)), deadline).await;
+        }
+        if !self.is_closed && !replica.auth_is_on() {
             if credentials.token.is_none() {
                 return replica_api::propose(replica, command, deadline).await;
             }
@@ -131,8 +137,9 @@ impl AuthGuard {
         let request = self.request_id(credentials).ok_or_else(malformed)?;
         // The state machine returns a retry's cached result without a permission check. So verify the token
         // here, and do not trust a local state in which authentication is off.
-        if credentials.token.is_some() || replica.auth_is_on() {
-            let image = if replica.auth_is_on() {
+        let needs_login = self.is_closed || replica.auth_is_on();
+        if credentials.token.is_some() || needs_login {
+            let image = if needs_login {
                 replica.read_stale()
             } else {
                 replica.read(deadline).await

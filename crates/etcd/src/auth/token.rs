@@ -7,7 +7,7 @@
 //!
 //! A token is hexadecimal, because it is sent in a header. It consists of a format byte (1), the issue time
 //! (8 bytes, big-endian, Unix milliseconds), the auth revision (8 bytes, big-endian), the user name, and an
-//! HMAC-SHA-256 of all of these.
+//! HMAC-SHA-256 of all of these. The token of a [built-in login](super::built_in) has another key.
 
 use quorate_kv::{KvCaller, KvSigningKey};
 use ring::hmac;
@@ -34,12 +34,16 @@ fn key(signing_key: &KvSigningKey) -> hmac::Key {
 }
 
 pub(super) fn issue(signing_key: &KvSigningKey, caller: &KvCaller, now_ms: u64) -> String {
-    let mut token = Vec::with_capacity(PREFIX_BYTES + caller.user.len() + MAC_BYTES);
+    sign(&key(signing_key), caller.user.as_bytes(), caller.revision, now_ms)
+}
+
+pub(super) fn sign(key: &hmac::Key, user: &[u8], revision: u64, now_ms: u64) -> String {
+    let mut token = Vec::with_capacity(PREFIX_BYTES + user.len() + MAC_BYTES);
     token.push(FORMAT);
     token.extend_from_slice(&now_ms.to_be_bytes());
-    token.extend_from_slice(&caller.revision.to_be_bytes());
-    token.extend_from_slice(caller.user.as_bytes());
-    let mac = hmac::sign(&key(signing_key), &token);
+    token.extend_from_slice(&revision.to_be_bytes());
+    token.extend_from_slice(user);
+    let mac = hmac::sign(key, &token);
     token.extend_from_slice(mac.as_ref());
     base16ct::lower::encode_string(&token)
 }
@@ -56,10 +60,16 @@ pub(super) fn claimed_user(token: &str) -> Option<Vec<u8>> {
 
 /// Parses a token. `None` if it is malformed or was not signed with `signing_key`.
 pub(super) fn verify(signing_key: &KvSigningKey, token: &str) -> Option<Token> {
+    verify_with(&key(signing_key), &[], token)
+}
+
+/// Like [`verify`], for a token that has `marker` before its user name.
+pub(super) fn verify_with(key: &hmac::Key, marker: &[u8], token: &str) -> Option<Token> {
     let token = base16ct::lower::decode_vec(token).ok()?;
     let (payload, mac) = token.split_at_checked(token.len().checked_sub(MAC_BYTES)?)?;
-    hmac::verify(&key(signing_key), payload, mac).ok()?;
     let (prefix, user) = payload.split_at_checked(PREFIX_BYTES)?;
+    let user = user.strip_prefix(marker)?;
+    hmac::verify(key, payload, mac).ok()?;
     let (format, numbers) = prefix.split_first()?;
     if *format != FORMAT {
         return None;

@@ -139,6 +139,10 @@ impl RecordDecoder {
         Ok(())
     }
 
+    pub(crate) fn feature_level(&self) -> Option<u32> {
+        Some(self.reader.header.as_ref()?.feature_level)
+    }
+
     pub(crate) fn finish<E>(self, trust: Trust) -> Result<State, RestoreError<E>> {
         self.reader.finish(trust)
     }

@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_boolean_flag_needs_no_value() {
         let settings = read("--name a --replicas a=localhost,b=y --join --require-login").unwrap();
-        assert!(settings.join_only && settings.require_login);
+        assert!(settings.join_only && settings.require_login == Some(true));
     }
 
     #[test]

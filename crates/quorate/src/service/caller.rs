@@ -8,7 +8,8 @@ use tonic::{Request, Status};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The etcd user of its token or certificate; `None` while authentication is off.
+    /// The etcd user of its token or certificate, or the name of its built-in login; `None` while authentication is off.
+    /// Of the built-in logins, `quorate-operator` has the role `root`, and `quorate-worker` has none.
     pub user: Option<String>,
     /// That user's roles when the call was admitted.
     pub roles: Vec<String>,

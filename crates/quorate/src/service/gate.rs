@@ -208,10 +208,9 @@ impl Gate {
         snapshot: &Snapshot,
     ) -> Result<Caller, Status> {
         let user = self.authorizer.tokens.user(&snapshot.0, metadata);
-        let user = user.map_err(|denied| unauthorized(auth_error(denied)))?;
-        let stored = user.as_ref().and_then(|name| snapshot.0.kv_auth().user(name));
+        let (user, roles) = user.map_err(|denied| unauthorized(auth_error(denied)))?.unzip();
         Ok(Caller {
-            roles: stored.map(|stored| stored.roles.clone()).unwrap_or_default(),
+            roles: roles.unwrap_or_default(),
             address: head.extensions.get().and_then(Connection::remote),
             user,
         })

@@ -92,7 +92,7 @@ impl TlsCluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_common_name_is_the_user_on_every_api() {
     let secured = TlsCluster::start(true, |_, builder| {
-        builder.client_cert_user(true).require_login(true)
+        builder.client_cert_user(true).require_permissions(false)
     })
     .await;
     assert_eq!(secured.put("root", Request::new).await, None);

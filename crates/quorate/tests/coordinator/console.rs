@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, collection, rpc};
 use crate::etcd;
 use crate::http::get;
+use crate::login::{PASSWORD, client_as, enable_auth};
 use crate::tls::TestCa;
 
 async fn fetch_json(address: &str) -> Value {
@@ -158,25 +159,26 @@ async fn a_replica_that_has_not_joined_shows_what_it_waits_for() {
 async fn keys_are_never_shown_and_names_are_hidden_if_login_is_required() {
     let cluster = Cluster::configured(3, |number, builder| builder.require_login(number == 0)).await;
     cluster.wait_until_idle().await;
-    let client = cluster.client().with_deadline(LONG_TIMEOUT);
+    let client = client_as(&cluster, "root", PASSWORD);
     let put = etcd::put("private-key", "private-value");
     rpc(KvClient::new(cluster.channel(1)).put(put)).await;
     let grant = LeaseGrantRequest { ttl: 600, id: 0 };
     rpc(LeaseClient::new(cluster.channel(1)).lease_grant(grant)).await;
+    enable_auth(&cluster).await;
     client
         .root()
-        .create_collection(collection("secret_books"))
+        .create_collection(collection("classified_books"))
         .await
         .unwrap();
     let worker = Worker::builder(
         &client,
         v1::WorkerKind::DataNode,
-        "secret-worker",
-        "secret-host:1",
+        "classified-worker",
+        "classified-host:1",
     )
     .on_assign(|_, _| async { Ok(()) });
     let _worker = worker.start().await.unwrap();
-    let campaign = client.roles().campaign("secret-role", "secret-candidate");
+    let campaign = client.roles().campaign("classified-role", "classified-candidate");
     let _candidate = campaign.start().await.unwrap();
 
     let is_complete = |status: &Value| {
@@ -189,23 +191,26 @@ async fn keys_are_never_shown_and_names_are_hidden_if_login_is_required() {
     let (worker, role) = (&with_names["workers"]["rows"][0], &with_names["roles"]["rows"][0]);
     assert_eq!(
         (&worker["name"], &worker["address"]),
-        (&json!("secret-worker"), &json!("secret-host:1"))
+        (&json!("classified-worker"), &json!("classified-host:1"))
     );
-    assert_eq!(worker["collections"], json!(["secret_books"]));
+    assert_eq!(worker["collections"], json!(["classified_books"]));
     assert_eq!(
         (&role["name"], &role["holder"]["name"]),
-        (&json!("secret-role"), &json!("secret-candidate"))
+        (&json!("classified-role"), &json!("classified-candidate"))
     );
 
     let without_names = wait_for_json(cluster.http_address(0), "replica 0 shows both", is_complete).await;
-    assert!(!without_names.to_string().contains("secret"), "{without_names}");
+    assert!(
+        !without_names.to_string().contains("classified"),
+        "{without_names}"
+    );
     assert_eq!(
         (&with_names["names_hidden"], &without_names["names_hidden"]),
         (&json!(false), &json!(true))
     );
     for (number, has_names) in [(0, false), (1, true)] {
         let metrics = get(cluster.http_address(number), "/metrics").await.body;
-        assert_eq!(metrics.contains("secret"), has_names, "{metrics}");
+        assert_eq!(metrics.contains("classified"), has_names, "{metrics}");
         assert!(metrics.contains("quorate_roles_vacant 0"), "{metrics}");
     }
     for status in [with_names, without_names] {

@@ -14,12 +14,39 @@ use quorate_api::v1;
 use quorate_api::v1::snapshots_client::SnapshotsClient;
 use quorate_client::{Client, Credentials, Error, OnCompaction, Worker};
 use tokio::time::sleep;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 
 use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, database, rpc, with_timeout};
 
 pub(crate) const PASSWORD: &str = "secret";
+
+/// A channel, and the token for its calls.
+#[derive(Clone)]
+pub(crate) struct Admin(pub(crate) Channel, pub(crate) Option<String>);
+
+impl From<Channel> for Admin {
+    fn from(channel: Channel) -> Self {
+        Self(channel, None)
+    }
+}
+
+impl Admin {
+    pub(crate) fn service(&self) -> InterceptedService<Channel, Self> {
+        InterceptedService::new(self.0.clone(), self.clone())
+    }
+}
+
+impl Interceptor for Admin {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(token) = &self.1 {
+            request.metadata_mut().insert("token", token.parse().unwrap());
+        }
+        Ok(request)
+    }
+}
 
 /// Adds the users `root` (with the root role) and `worker` (without a role), and enables authentication.
 pub(crate) async fn enable_auth(cluster: &Cluster) {
@@ -27,8 +54,8 @@ pub(crate) async fn enable_auth(cluster: &Cluster) {
     enable_auth_at(cluster.channel(0)).await;
 }
 
-pub(crate) async fn enable_auth_at(channel: Channel) {
-    let mut auth = AuthClient::new(channel);
+pub(crate) async fn enable_auth_at(admin: impl Into<Admin>) {
+    let mut auth = AuthClient::new(admin.into().service());
     for name in ["root", "worker"] {
         let add = AuthUserAddRequest {
             name: name.to_owned(),
@@ -46,8 +73,8 @@ pub(crate) async fn enable_auth_at(channel: Channel) {
 }
 
 /// Adds a user, and a role of the same name with a permission for each key. Authentication must be off.
-pub(crate) async fn add_user(channel: Channel, name: &str, access: permission::Type, keys: &[&str]) {
-    let (mut auth, name) = (AuthClient::new(channel), || name.to_owned());
+pub(crate) async fn add_user(admin: impl Into<Admin>, name: &str, access: permission::Type, keys: &[&str]) {
+    let (mut auth, name) = (AuthClient::new(admin.into().service()), || name.to_owned());
     let add = AuthUserAddRequest {
         name: name(),
         password: PASSWORD.to_owned(),
@@ -103,7 +130,7 @@ pub(crate) fn assert_denied<T>(result: Result<T, Error>, want: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_and_changes_of_members_or_leader_need_the_root_role() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::configured(3, |_, builder| builder.require_login(false)).await;
     let root = client_as(&cluster, "root", PASSWORD);
     root.snapshots()
         .save()
@@ -177,7 +204,7 @@ async fn the_client_logs_in_again_when_its_token_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_require_login_the_client_logs_in_automatically_for_calls_and_streams() {
-    let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
+    let cluster = Cluster::configured(1, |_, builder| builder.require_permissions(false)).await;
     let anonymous = cluster.client().with_deadline(LONG_TIMEOUT);
     anonymous
         .root()

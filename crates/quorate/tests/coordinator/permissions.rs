@@ -20,7 +20,7 @@ use crate::login::{PASSWORD, add_user, assert_denied, client_as, enable_auth, lo
 
 /// One replica, and a user for each entry, with a permission for these keys.
 async fn start(users: &[(&str, Type, &[&str])]) -> Cluster {
-    let cluster = Cluster::configured(1, |_, builder| builder.require_permissions(true)).await;
+    let cluster = Cluster::start(1).await;
     cluster.wait_until_idle().await;
     for (name, access, keys) in users {
         add_user(cluster.channel(0), name, *access, keys).await;
@@ -241,7 +241,7 @@ async fn an_unknown_service_is_unimplemented_for_any_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_keeps_its_item_through_a_rolling_restart_that_turns_the_setting_on() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::configured(3, |_, builder| builder.require_permissions(false)).await;
     cluster.wait_until_idle().await;
     add_user(cluster.channel(0), "a", Type::Read, &["/quorate/pools/a"]).await;
     enable_auth(&cluster).await;

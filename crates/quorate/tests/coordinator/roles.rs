@@ -228,7 +228,7 @@ async fn a_restored_cluster_waits_for_the_expiry_of_a_grant_made_after_the_backu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_user_may_campaign_and_only_root_may_transfer() {
-    let cluster = Cluster::configured(1, |_, builder| builder.require_login(true)).await;
+    let cluster = Cluster::configured(1, |_, builder| builder.require_permissions(false)).await;
     enable_auth(&cluster).await;
     let client_of = |user: &str| {
         let credentials = Credentials::parse(&format!("{user}:{PASSWORD}"), None).unwrap();

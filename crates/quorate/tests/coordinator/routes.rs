@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, WAIT, malformed_field, receive, rpc, with_timeout}
 use crate::login::{PASSWORD, client_as, enable_auth, log_in, with_token};
 
 async fn start(size: usize) -> (Cluster, Client) {
-    let cluster = Cluster::start(size).await;
+    let cluster = Cluster::configured(size, |_, builder| builder.require_permissions(false)).await;
     cluster.wait_until_idle().await;
     let client = client_as(&cluster, "root", PASSWORD);
     (cluster, client)

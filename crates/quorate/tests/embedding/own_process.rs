@@ -161,6 +161,7 @@ async fn only_tables_that_are_open_to_the_network_cause_a_warning() {
         let cluster = Cluster::start(1, |_, builder| {
             configure(
                 builder
+                    .open_client_port(true)
                     .open_peer_port(true)
                     .own_threads(false)
                     .command(NOTHING, |_, ()| Ok(())),

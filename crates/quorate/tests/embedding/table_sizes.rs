@@ -3,6 +3,7 @@
 use quorate::{Table, TestCoordinator};
 use serde_json::{Value, json};
 
+use crate::callers::enable_auth;
 use crate::cluster::{Cluster, WAIT};
 
 async fn put_all(coordinator: &TestCoordinator, keys: &[String]) {
@@ -44,7 +45,7 @@ async fn only_current_rows_of_tables_count_and_the_listing_is_bounded() {
 
 #[tokio::test]
 async fn the_console_shows_no_contents_and_hides_names_if_login_is_required() {
-    for (is_login_required, name) in [(false, json!("secret")), (true, Value::Null)] {
+    for (is_login_required, name) in [(false, json!("classified")), (true, Value::Null)] {
         let cluster = Cluster::start(1, |_, builder| {
             builder
                 .http("127.0.0.1:0")
@@ -52,8 +53,9 @@ async fn the_console_shows_no_contents_and_hides_names_if_login_is_required() {
                 .require_login(is_login_required)
         })
         .await;
-        cluster.etcd_put("/tables/secret/private", "private").await;
+        cluster.etcd_put("/tables/classified/private", "private").await;
         cluster.at(0).store().raise_data_version(2).await.unwrap();
+        enable_auth(&cluster).await;
         let document = WAIT
             .until("the table sizes", async || {
                 let response = cluster.http_get(0, "/console.json").await;
@@ -61,12 +63,12 @@ async fn the_console_shows_no_contents_and_hides_names_if_login_is_required() {
                 document["tables"].is_object().then_some(document)
             })
             .await;
-        let rows = json!([{"name": name, "rows": 1, "bytes": 29}]);
+        let rows = json!([{"name": name, "rows": 1, "bytes": 33}]);
         assert_eq!(
             document["tables"],
             json!({"data_version": 2, "total": 1, "rows": rows})
         );
         assert!(!document.to_string().contains("private"));
-        assert_eq!(document.to_string().contains("secret"), !is_login_required);
+        assert_eq!(document.to_string().contains("classified"), !is_login_required);
     }
 }

@@ -156,7 +156,7 @@ async fn refresh(
         let image = sources.replica.stale_image().ok();
         let now_ms = sources.environment.clock.unix_ms();
         // The console has no login, so it must not reveal names of workers, collections, tables or elected roles.
-        let hides_names = sources.environment.requires_client_auth;
+        let hides_names = sources.environment.hides_names(image.as_ref());
         let mut document = document::build(&collected, image, now_ms, hides_names);
         document["tables"] = table_sizes.json(hides_names);
         publish.send_replace(document.to_string().into());

@@ -56,7 +56,7 @@ pub(super) fn open<B>(request: &mut Request<B>) -> Option<ServedConnection> {
         request.extensions_mut().insert(FromProgram);
     }
     if envelope.is_workers_only {
-        request.extensions_mut().insert(WorkersOnly);
+        request.extensions_mut().insert(WorkersOnly::Port);
     }
     let served = ServedConnection::new(envelope.address.and_then(|address| address.parse().ok()));
     // The end of a forwarded stream says nothing about the client.

@@ -21,6 +21,7 @@ use super::envelope::{self, FromProgram};
 use super::exchange::{exchange, not_executed, prevent_retry};
 use super::links::{Link, Links};
 use super::read_ahead;
+use crate::admission::Admission;
 use crate::forwarding_permits::ForwardingPermit;
 use crate::lifecycle::Lifecycle;
 use crate::limits::FORWARDED_CALLS_MAX;
@@ -47,17 +48,24 @@ pub struct Forwarder(Arc<Inner>);
 struct Inner {
     replica: Replica,
     routes: MeteredRoutes,
+    admission: Option<Admission>,
     links: Links,
     stopping: CancellationToken,
 }
 
 impl Forwarder {
-    pub(crate) fn new(replica: Replica, routes: MeteredRoutes, lifecycle: &Lifecycle) -> Self {
+    pub(crate) fn new(
+        replica: Replica,
+        routes: MeteredRoutes,
+        admission: Option<Admission>,
+        lifecycle: &Lifecycle,
+    ) -> Self {
         Self(Arc::new(Inner {
             links: Links::new(replica.clone(), lifecycle.clone()),
             stopping: lifecycle.stopping.clone(),
             replica,
             routes,
+            admission,
         }))
     }
 
@@ -125,6 +133,15 @@ impl Inner {
             drop(permit);
             return Ok(self.routes.call(request).await);
         };
+        if let Some(admission) = &self.admission
+            && let Err(denial) = admission.check(&mut request).await
+        {
+            return Ok(self
+                .routes
+                .failing_with(move || denial.clone())
+                .call(request)
+                .await);
+        }
         let permit = permit.map_or_else(|| self.admit(request.extensions().get()), Ok)?;
         envelope::seal(&mut request).ok_or_else(|| Status::unimplemented("the method's name is too long"))?;
         exchange(link, request, permit, self.wait_for_cut(target, node)).await

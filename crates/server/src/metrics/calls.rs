@@ -141,7 +141,7 @@ impl MeteredRoutes {
     }
 
     /// Routes that fail every call with this status, and count and log it like these.
-    pub(crate) fn failing_with(&self, status: fn() -> Status) -> Self {
+    pub(crate) fn failing_with(&self, status: impl Fn() -> Status + Clone + Send + Sync + 'static) -> Self {
         let fail = move || std::future::ready(status().into_http::<axum::body::Body>());
         Self {
             routes: axum::Router::new().fallback(fail).into(),

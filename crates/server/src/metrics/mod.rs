@@ -28,8 +28,9 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     let mut program_text = String::new();
     if let Ok(image) = replica.stale_image() {
         program_text = (environment.program.metrics)(&image);
-        families.extend(elected_roles::families(&image, environment.requires_client_auth));
-        families.extend(worker_health::families(&image, environment.requires_client_auth));
+        let hides_names = environment.hides_names(Some(&image));
+        families.extend(elected_roles::families(&image, hides_names));
+        families.extend(worker_health::families(&image, hides_names));
     }
     families.extend(call_families(routes));
     families.push(Family::gauge(

@@ -17,7 +17,9 @@ pub(super) fn without_credentials(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command
         .env_remove("QUORATE_USER")
-        .env_remove("QUORATE_PASSWORD_FILE");
+        .env_remove("QUORATE_PASSWORD_FILE")
+        .env_remove("QUORATE_SECRET")
+        .env_remove("QUORATE_SECRET_FILE");
     command
 }
 

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::api_server::ApiServer;
 use super::replicas::{BackgroundCommand, Replicas, expect_exit};
+use crate::auth::SECRET;
 use crate::test_cluster::{TIMEOUT, quorate, run};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,6 +108,46 @@ async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() 
     for arguments in [&["reconcile"][..], &["reconcile", "--check"]] {
         let log = expect_exit(anonymous(arguments), 1).await;
         assert!(log.contains("every backup will fail"), "{log}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_cluster_is_reconciled_with_the_secret_before_and_after_root_exists() {
+    let api = ApiServer::start().await;
+    api.set_pods(3, "new");
+    let directory = tempfile::tempdir().unwrap();
+    let (secret, password) = (directory.path().join("secret"), directory.path().join("password"));
+    fs::write(&secret, SECRET).unwrap();
+    let replicas = Replicas::with_flags(
+        3,
+        &["--bind", "0.0.0.0", "--secret-file", secret.to_str().unwrap()],
+    );
+    let with_secret = |arguments: &[&str]| {
+        let mut command = replicas.add_seeds(api.command(arguments));
+        command.env("QUORATE_SECRET_FILE", &secret);
+        command
+    };
+    let mut anonymous = BackgroundCommand::start(replicas.add_seeds(api.command(&["reconcile"])));
+    anonymous.wait_for_log("needs a login").await;
+    anonymous.process.kill().await.unwrap();
+    expect_exit(with_secret(&["reconcile"]), 0).await;
+
+    let enable = [
+        "reconcile",
+        "--enable-auth",
+        "--user",
+        "root",
+        "--password-file",
+        password.to_str().unwrap(),
+    ];
+    for (text, code, want) in [
+        ("right", 0, "enabled authentication"),
+        ("right", 0, "every pod is"),
+        ("wrong", 1, "root has another password"),
+    ] {
+        fs::write(&password, text).unwrap();
+        let log = expect_exit(with_secret(&enable), code).await;
+        assert!(log.contains(want), "{log}");
     }
 }
 

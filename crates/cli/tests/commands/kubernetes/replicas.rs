@@ -16,7 +16,7 @@ pub(super) struct Replicas {
     pub(super) directory: TempDir,
     ports: Vec<u16>,
     processes: Vec<Child>,
-    flags: &'static [&'static str],
+    flags: Vec<String>,
 }
 
 impl Replicas {
@@ -24,12 +24,12 @@ impl Replicas {
         Self::with_flags(count, &[])
     }
 
-    pub(super) fn with_flags(count: usize, flags: &'static [&'static str]) -> Self {
+    pub(super) fn with_flags(count: usize, flags: &[&str]) -> Self {
         let mut replicas = Self {
             directory: tempfile::tempdir().unwrap(),
             ports: free_ports(15).unwrap(),
             processes: Vec::new(),
-            flags,
+            flags: flags.iter().map(ToString::to_string).collect(),
         };
         replicas.grow(count);
         replicas
@@ -47,8 +47,8 @@ impl Replicas {
                 .collect();
             let name = format!("q-{ordinal}");
             let mut command = quorate(&["serve", "--name", &name, "--replicas", &list.join(",")]);
-            command.args(["--bind", "127.0.0.1", "--http", "off", "--log", "off"]);
-            command.args((ordinal >= 3).then_some("--join")).args(self.flags);
+            command.args(["--http", "off", "--log", "off"]);
+            command.args((ordinal >= 3).then_some("--join")).args(&self.flags);
             command.arg("--data-dir").arg(self.directory.path().join(name));
             self.processes.push(spawn(command));
         }

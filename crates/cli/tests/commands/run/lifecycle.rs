@@ -10,7 +10,7 @@ use quorate_api::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateReque
 use rustix::process::Signal;
 
 use super::scenario::{Scenario, WAIT, run_scenarios};
-use crate::auth::enable_auth;
+use crate::auth::{SECRET, enable_auth};
 use crate::test_cluster::{TIMEOUT, TestCluster, run, run_quorate, set_signal_action, words};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,6 +212,27 @@ async fn the_program_gets_its_arguments_unchanged_but_no_credentials() {
     }
     let denied = run(scenario.command("a", &["--user", "root:guess", "--on-active", "true"]));
     denied.assert_failed(1, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_secret_gives_the_workers_login_and_is_hidden_from_the_program() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, SECRET).unwrap();
+    let path = file.path().to_str().unwrap();
+    let cluster = TestCluster::with_flags(1, &["--secret-file", path]).await;
+    enable_auth(&cluster.local.seeds()[0]).await;
+    let scenario = Scenario::new(&cluster, "login");
+    for (name, value) in [("QUORATE_SECRET", SECRET), ("QUORATE_SECRET_FILE", path)] {
+        let mut command = scenario.command(name, &["--", "sh", "-c", "env >program.env"]);
+        command.env(name, value);
+        assert_eq!(scenario.spawn(name, command).exit_code(), Some(0));
+        assert!(!scenario.read("program.env").contains(value), "{name}");
+    }
+    let clients = cluster.succeeds(&["clients", "--user", "root:se:cret"]);
+    assert!(
+        clients.contains("quorate-worker") && !clients.contains("quorate-operator"),
+        "{clients}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

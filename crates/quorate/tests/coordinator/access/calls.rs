@@ -178,7 +178,7 @@ impl Path {
 /// etcd has several codes for a denial, so its messages decide.
 fn outcome_of(code: Code, message: &str) -> Outcome {
     match code {
-        Code::PermissionDenied if message.contains("operator") => Outcome::WrongPort,
+        Code::PermissionDenied if message.contains("operator_address") => Outcome::WrongPort,
         Code::PermissionDenied => Outcome::NotPermitted,
         Code::Unauthenticated if message.contains("needs a login") => Outcome::NeedsLogin,
         _ if message.ends_with("permission denied") => Outcome::NotPermitted,

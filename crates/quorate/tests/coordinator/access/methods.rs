@@ -3,7 +3,7 @@
 use self::Port::{Both, Operators};
 use self::User::{Anonymous, Manager, NoRole, Root, Worker};
 
-/// Each kind of user may do all that the earlier ones may.
+/// Each kind of user may do all that the earlier ones may, except for the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {
     Anonymous,
@@ -13,6 +13,9 @@ pub(super) enum User {
     /// May also write them.
     Manager,
     Root,
+    BuiltInOperator,
+    /// The exception to that order: it may call what is served at [`Both`] ports.
+    BuiltInWorker,
 }
 
 /// Where a method is served if operators have an address of their own.
@@ -112,6 +115,18 @@ const METHODS: &[(User, Port, &str, &str)] = &[
     (Manager, Operators, "quorate.v1.Writes", "Write"),
 ];
 
+/// The methods that a closed replica serves without a login.
+pub(super) const OPEN: [&str; 8] = [
+    "/etcdserverpb.Auth/Authenticate",
+    "/grpc.health.v1.Health/Check",
+    "/grpc.health.v1.Health/Watch",
+    "/quorate.proxy.v1.Proxy/Features",
+    "/quorate.proxy.v1.Proxy/Heartbeat",
+    "/quorate.proxy.v1.Proxy/Hello",
+    "/quorate.v1.Cluster/WatchTopology",
+    "/quorate.v1.Paths/Probe",
+];
+
 /// The service that has no file in `proto`.
 pub(super) const UNDECLARED: &str = "/quorate.proxy.v1.Proxy/";
 
@@ -160,7 +175,7 @@ pub(super) struct Method {
 
 impl Method {
     /// The least user without `require_permissions`.
-    pub(super) fn least_user_by_default(&self, is_login_required: bool) -> User {
+    pub(super) fn least_user_without_permissions(&self, is_login_required: bool) -> User {
         let Some(method) = self.path.strip_prefix("/quorate.v1.") else {
             return self.least_user;
         };

@@ -15,10 +15,11 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthenticateRequest};
 
 use self::calls::{Outcome, Path, Way};
-use self::methods::{Method, PAGES, Port, UNDECLARED, User, gateway_routes, methods};
+use self::methods::{Method, OPEN, PAGES, Port, UNDECLARED, User, gateway_routes, methods};
+use crate::closed::{OPERATOR, SECRET, WORKER, built_in_token, on_network, secret_file};
 use crate::cluster::{Cluster, LONG_TIMEOUT, channel, rpc, with_timeout};
 use crate::etcd;
-use crate::login::{PASSWORD, add_user, enable_auth_at, with_token};
+use crate::login::{Admin, PASSWORD, add_user, enable_auth_at};
 
 const USER_NAMES: [(User, &str); 4] = [
     (User::NoRole, "worker"),
@@ -29,17 +30,29 @@ const USER_NAMES: [(User, &str); 4] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Authentication {
-    /// With `require_permissions`, which then has no effect.
     Off,
+    /// With `require_login = false`.
     On,
+    /// With `require_permissions = false`.
     RequireLogin,
+    /// The default settings.
     RequirePermissions,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Exposure {
+    Loopback,
+    /// On a network, with a secret and `open_client_port`.
+    Open,
+    /// On a network, with a secret.
+    Closed,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Setup {
     replicas: usize,
     authentication: Authentication,
+    exposure: Exposure,
     has_operator_port: bool,
 }
 
@@ -62,15 +75,20 @@ struct Fixture {
 impl Fixture {
     async fn start(setup: Setup) -> Self {
         let (mut cluster, mut operator_addresses) = (Cluster::unstarted(setup.replicas).await, Vec::new());
+        let secret = secret_file(SECRET);
         for number in 0..setup.replicas {
             // The longest timeouts, so that a busy machine keeps its leader.
             let mut builder = cluster.builder(number).profile(Profile::Region);
             builder = match setup.authentication {
-                Authentication::On => builder,
-                Authentication::RequireLogin => builder.require_login(true),
-                Authentication::Off | Authentication::RequirePermissions => builder.require_permissions(true),
+                Authentication::On => builder.require_login(false),
+                Authentication::RequireLogin => builder.require_permissions(false),
+                Authentication::Off | Authentication::RequirePermissions => builder,
             };
             let mut address = cluster.members[number].client_address.clone();
+            if setup.exposure != Exposure::Loopback {
+                builder = on_network(builder, &address).secret_file(secret.path());
+                builder = builder.open_client_port(setup.exposure == Exposure::Open);
+            }
             if setup.has_operator_port {
                 address = cluster.reserve_address().await;
                 builder = builder.operator_address(&address);
@@ -87,9 +105,15 @@ impl Fixture {
             tokens: BTreeMap::from([(User::Anonymous, None)]),
             failures: Vec::new(),
         };
-        let operator = channel(&fixture.operator_addresses[0]);
+        if setup.exposure != Exposure::Loopback {
+            for (user, name) in [(User::BuiltInWorker, WORKER), (User::BuiltInOperator, OPERATOR)] {
+                let token = built_in_token(channel(&fixture.operator_addresses[0]), name).await;
+                fixture.tokens.insert(user, Some(token));
+            }
+        }
+        let operator = fixture.admin();
         // The election `p` has a leader, so that an observer gets a response.
-        rpc(KvClient::new(operator.clone()).put(etcd::put("p/1", ""))).await;
+        rpc(KvClient::new(operator.service()).put(etcd::put("p/1", ""))).await;
         if setup.authentication != Authentication::Off {
             let keys = ["/quorate/pools/p", "/quorate/roles/p", "/quorate/vector-database"];
             add_user(operator.clone(), "reader", Type::Read, &keys).await;
@@ -98,6 +122,12 @@ impl Fixture {
             fixture.log_in().await;
         }
         fixture
+    }
+
+    /// For the calls that are made while authentication is off.
+    fn admin(&self) -> Admin {
+        let token = self.tokens.get(&User::BuiltInOperator).cloned().flatten();
+        Admin(channel(&self.operator_addresses[0]), token)
     }
 
     /// A login is linearizable, so afterwards every replica knows that authentication is on.
@@ -196,9 +226,8 @@ impl Fixture {
     }
 
     async fn enable_auth_again(&mut self) {
-        if let Some(Some(root)) = self.tokens.get(&User::Root) {
-            let mut auth = AuthClient::new(channel(&self.operator_addresses[0]));
-            rpc(auth.auth_enable(with_token(root, AuthEnableRequest {}))).await;
+        if self.setup.authentication != Authentication::Off {
+            rpc(AuthClient::new(self.admin().service()).auth_enable(AuthEnableRequest {})).await;
             self.log_in().await;
         }
     }
@@ -207,14 +236,26 @@ impl Fixture {
         self.setup.has_operator_port && port == Port::Operators && !place.is_operator_port
     }
 
-    fn allowed_outcomes(&self, method: &Method, user: User, place: Place) -> Vec<Outcome> {
+    fn is_permitted(&self, method: &Method, user: User) -> bool {
         let least_user = match self.setup.authentication {
             Authentication::Off => User::Anonymous,
-            Authentication::On => method.least_user_by_default(false),
-            Authentication::RequireLogin => method.least_user_by_default(true),
+            Authentication::On => method.least_user_without_permissions(false),
+            Authentication::RequireLogin => method.least_user_without_permissions(true),
             Authentication::RequirePermissions => method.least_user,
         };
-        let (is_permitted, is_wrong_port) = (user >= least_user, self.is_wrong_port(method.port, place));
+        let is_open = OPEN.contains(&method.path.as_str());
+        match user {
+            User::Anonymous if self.setup.exposure == Exposure::Closed => is_open,
+            User::BuiltInWorker => is_open || method.port == Port::Both,
+            _ => user >= least_user,
+        }
+    }
+
+    fn allowed_outcomes(&self, method: &Method, user: User, place: Place) -> Vec<Outcome> {
+        let (is_permitted, is_wrong_port) = (
+            self.is_permitted(method, user),
+            self.is_wrong_port(method.port, place),
+        );
         // The port is checked for each write, and so after the stream's user.
         if is_wrong_port && method.path != "/quorate.v1.Writes/Write" {
             return vec![Outcome::WrongPort];
@@ -225,9 +266,10 @@ impl Fixture {
             User::Anonymous => Outcome::NeedsLogin,
             _ => Outcome::NotPermitted,
         }];
-        // Only the leader reads which pool a worker joins.
-        let passes_a_follower =
-            is_permitted || (method.path.ends_with("/JoinPool") && user != User::Anonymous);
+        // Only the leader reads which pool a worker joins, and what it writes.
+        let passes_a_follower = is_permitted
+            || (method.path.ends_with("/JoinPool") && user != User::Anonymous)
+            || (method.path.ends_with("/Write") && user == User::BuiltInWorker);
         let is_redirecting = !place.is_leader && !place.is_operator_port && place.way == Way::Direct;
         if passes_a_follower && is_redirecting && method.path.starts_with("/quorate.v1.") {
             allowed.push(Outcome::Redirected);
@@ -239,9 +281,10 @@ impl Fixture {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_is_admitted_only_for_its_users_and_at_its_ports() {
     check_setups(&[
-        (1, Authentication::On, false),
-        (1, Authentication::RequireLogin, false),
-        (1, Authentication::RequirePermissions, true),
+        (1, Authentication::Off, Exposure::Closed, false),
+        (1, Authentication::On, Exposure::Loopback, false),
+        (1, Authentication::RequireLogin, Exposure::Closed, false),
+        (1, Authentication::RequirePermissions, Exposure::Open, true),
     ])
     .await;
 }
@@ -250,19 +293,21 @@ async fn every_call_is_admitted_only_for_its_users_and_at_its_ports() {
 #[ignore = "takes two minutes of CPU time"]
 async fn no_path_to_the_leader_admits_more() {
     check_setups(&[
-        (3, Authentication::Off, true),
-        (3, Authentication::RequirePermissions, false),
-        (3, Authentication::RequirePermissions, true),
+        (3, Authentication::Off, Exposure::Loopback, true),
+        (3, Authentication::Off, Exposure::Closed, true),
+        (3, Authentication::RequirePermissions, Exposure::Closed, false),
+        (3, Authentication::RequirePermissions, Exposure::Loopback, true),
     ])
     .await;
 }
 
-async fn check_setups(setups: &[(usize, Authentication, bool)]) {
+async fn check_setups(setups: &[(usize, Authentication, Exposure, bool)]) {
     let mut failures = Vec::new();
-    for &(replicas, authentication, has_operator_port) in setups {
+    for &(replicas, authentication, exposure, has_operator_port) in setups {
         let setup = Setup {
             replicas,
             authentication,
+            exposure,
             has_operator_port,
         };
         let mut fixture = Fixture::start(setup).await;

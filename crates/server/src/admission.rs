@@ -1,0 +1,72 @@
+//! Keeps callers without a login out of a closed replica, and limits the built-in worker to a worker's methods.
+//!
+//! A call is checked where it is served, and also before it is forwarded, because the other replica may be open.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use quorate_host::BoxFuture;
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
+
+use crate::access::{self, WorkersOnly};
+
+/// Tells who a caller is. The etcd API owns the users and tokens.
+pub trait Logins: Send + Sync + 'static {
+    /// Fails if the replica is closed and the caller has no valid login. Returns whether it is the built-in worker.
+    /// Unless the call `needs_leader`, neither does this check.
+    fn identify<'a>(
+        &'a self,
+        metadata: &'a MetadataMap,
+        needs_leader: bool,
+    ) -> BoxFuture<'a, Result<bool, Status>>;
+}
+
+#[derive(Clone)]
+pub(crate) struct Admission {
+    pub(crate) logins: Arc<dyn Logins>,
+    /// The program decides who may call these.
+    pub(crate) program_services: Arc<[&'static str]>,
+}
+
+impl Admission {
+    /// Puts the check in front of all routes, so that a new method is covered by default.
+    pub(crate) fn guard(&self, routes: Routes) -> Routes {
+        let layer = from_fn_with_state(self.clone(), check_unless_of_etcd);
+        routes.into_axum_router().route_layer(layer).into()
+    }
+
+    pub(crate) async fn check<B: Send>(&self, request: &mut http::Request<B>) -> Result<(), Status> {
+        let uri = request.uri().clone();
+        let path = uri.path();
+        if access::is_for_anyone(path) || access::is_of_service(path, &self.program_services) {
+            return Ok(());
+        }
+        let metadata = MetadataMap::from_headers(request.headers().clone());
+        if self
+            .logins
+            .identify(&metadata, access::is_redirected(path))
+            .await?
+        {
+            WorkersOnly::Login.check(path)?;
+            request.extensions_mut().insert(WorkersOnly::Login);
+        }
+        Ok(())
+    }
+}
+
+async fn check_unless_of_etcd(
+    State(admission): State<Admission>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if !access::is_of_etcd(request.uri().path())
+        && let Err(status) = admission.check(&mut request).await
+    {
+        return status.into_http();
+    }
+    next.run(request).await
+}
