@@ -28,7 +28,7 @@ async fn an_arm_replica_agrees_with_two_x86_replicas() {
     .await;
     let client = cluster.client().unwrap();
     wait_for_level(&client, &cluster, FEATURE_LEVEL_MAX).await;
-    let traffic = Traffic::start(&cluster, FEATURE_LEVEL_MAX).await;
+    let traffic = Traffic::start(&cluster).await;
     traffic.progress().await;
     let (arm, x86) = (cluster.process_by_name("a"), cluster.process_by_name("b"));
 

@@ -1,4 +1,4 @@
-//! Checks that this build restores a backup from every release.
+//! Checks that this build restores a backup from every release, and serves it with one member absent.
 //!
 //! Each release wrote two files in `backups/` that never change: a backup, and its `snapshot inspect` output.
 //!
@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
 use std::{env, fs};
 
 use quorate_api::etcdserverpb::auth_client::AuthClient;
@@ -17,11 +18,12 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_client::v1;
 use quorate_local::ClusterConfig;
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 use serde_json::Value;
 
-use crate::directories::create_sample_state;
-use crate::disaster::{kill_all, path_text, replica_list, restore_with, run_for_json};
-use crate::support::{LONG_TIMEOUT, TestCluster, channel, create_collection, test_dir};
+use crate::directories::{create_sample_state, use_counters};
+use crate::disaster::{path_text, replica_list, restore_with, run_for_json};
+use crate::support::{TestCluster, WAIT, channel, create_collection, status, test_dir};
 use crate::{pool_and_table, pool_state};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -123,18 +125,26 @@ async fn check_backup_of_version(version: &str) {
         assert_eq!(counts, [32, 1, 1, 1, 36]);
     }
 
-    let cluster = TestCluster::start(3).await;
-    kill_all(&cluster).await;
+    let cluster = TestCluster::stopped_in_dir(test_dir(), 3, |config| config).await;
+    let restored_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let replicas = replica_list(cluster.processes());
     for process in cluster.processes() {
         // The later backups have a table, whose history a restore would otherwise compact.
         let restored = restore_with(&backup, process, &replicas, &["--keep-history"]);
         assert_eq!(restored["content_digest"], recorded["content_digest"]);
-        process.start().unwrap();
     }
-    cluster.ready(LONG_TIMEOUT).await.unwrap();
+    let (present, absent) = cluster.processes().split_at(2);
+    cluster.start_only(present).await;
 
     let client = cluster.client().unwrap();
+    let (id, token) = use_counters(&client).await;
+    let floor = u64::try_from(restored_at.as_millis()).unwrap() * 1_000;
+    assert!(id > floor && token > floor, "{version}: id {id}, token {token}");
+    let leader = cluster.leader().await;
+    WAIT.until("the highest feature level", async || {
+        status(&client, leader).await.feature_level == FEATURE_LEVEL_MAX
+    })
+    .await;
     let by_alias = v1::DescribeCollectionRequest {
         name: "library".to_owned(),
         ..Default::default()
@@ -145,6 +155,7 @@ async fn check_backup_of_version(version: &str) {
     pool_state::assert_kept(version, &cluster, &client).await;
     create_collection(&client, "written_by_a_later_build", 1).await;
     client.close().await;
+    cluster.start_only(absent).await;
     cluster.assert_converged().await;
 
     let channel = channel(&cluster.seeds()[0]);

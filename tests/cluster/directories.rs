@@ -1,4 +1,4 @@
-//! Checks that this build opens the data directories of earlier builds.
+//! Checks that this build opens the data directories of earlier builds, and serves them with one member absent.
 //!
 //! Each archive in `directories/` holds the data directories of three stopped replicas (snapshots, logs,
 //! identities and membership), and the digest of their content. Archives are never changed: if one can no
@@ -20,11 +20,15 @@ use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseGrantRequest, MemberAddRequest, PutRequest, RangeRequest,
 };
-use quorate_client::{Client, v1};
+use quorate_client::{Client, ItemCopy, Worker, v1};
 use quorate_local::ClusterConfig;
+use quorate_state::feature::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use crate::support::{
-    QUORATE_BIN, TestCluster, channel, content_digest, create_collection, create_index, terminate, test_dir,
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, channel, content_digest, create_collection, create_index,
+    status, terminate, test_dir, wait_for_level,
 };
 use crate::{pool_and_table, pool_state};
 
@@ -90,6 +94,30 @@ pub(crate) async fn create_sample_state(cluster: &TestCluster, client: &Client) 
     pool_state::create(cluster, client).await;
 }
 
+/// Returns a new id, and the fencing token with which a new session gets an item.
+pub(crate) async fn use_counters(client: &Client) -> (u64, u64) {
+    const POOL: &str = "written_by_a_later_build";
+    let id = client.ids().allocate(1).await.unwrap().start;
+    client.pool(POOL).put("item", "payload", 1).await.unwrap();
+    let (tokens, mut received) = mpsc::unbounded_channel();
+    let handler = move |copy: ItemCopy| {
+        let tokens = tokens.clone();
+        async move {
+            let item = copy.ownership().await?;
+            let _ = tokens.send(item.token);
+            item.ready();
+            std::future::pending().await
+        }
+    };
+    let worker = Worker::pool(client, POOL, "w")
+        .start_prepared(handler)
+        .await
+        .unwrap();
+    let token = timeout(LONG_TIMEOUT, received.recv()).await.unwrap().unwrap();
+    worker.close().await.unwrap();
+    (id, token)
+}
+
 async fn add_learner_and_alarm(cluster: &TestCluster) {
     let unstarted = MemberAddRequest {
         peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
@@ -153,12 +181,16 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
         tar(&["-xzf"], &archive, directory.path());
         let want = fs::read_to_string(directory.path().join(DIGEST_FILE)).unwrap();
 
-        let cluster = TestCluster::start_in_dir(directory, 3, frequent_snapshots).await;
+        let cluster = TestCluster::stopped_in_dir(directory, 3, frequent_snapshots).await;
+        let (present, absent) = cluster.processes().split_at(2);
+        cluster.start_only(present).await;
         let client = cluster.client().unwrap();
         client.ready().await.unwrap();
-        cluster.assert_converged().await;
-        for process in cluster.processes() {
-            assert_eq!(content_digest(&client, process).await, want, "{}", process.name());
+        for process in present {
+            WAIT.until("the recorded digest", async || {
+                content_digest(&client, process).await == want
+            })
+            .await;
         }
         let described = v1::DescribeCollectionRequest {
             name: "library".to_owned(),
@@ -180,6 +212,13 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
         pool_and_table::assert_kept(name, &cluster, &client).await;
         pool_state::assert_kept(name, &cluster, &client).await;
         create_collection(&client, "written_by_a_later_build", 1).await;
+        use_counters(&client).await;
+        // The absent member may still run the previous release.
+        let level = status(&client, cluster.leader().await).await.feature_level;
+        assert_eq!(level, FEATURE_LEVEL_MIN);
+
+        cluster.start_only(absent).await;
+        wait_for_level(&client, &cluster, FEATURE_LEVEL_MAX).await;
         cluster.assert_converged().await;
         client.close().await;
         count += 1;

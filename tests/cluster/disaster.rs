@@ -76,7 +76,9 @@ pub(crate) fn restore(backup: &Path, process: &Process, replicas: &str) -> Value
 
 pub(crate) fn restore_with(backup: &Path, process: &Process, replicas: &str, flags: &[&str]) -> Value {
     let data_dir = process.data_dir();
-    fs::remove_dir_all(&data_dir).unwrap();
+    if data_dir.exists() {
+        fs::remove_dir_all(&data_dir).unwrap();
+    }
     let command = ["snapshot", "restore", path_text(backup)];
     let identity = ["--name", process.name(), "--replicas", replicas];
     run_for_json(

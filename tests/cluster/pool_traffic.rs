@@ -10,9 +10,6 @@ use crate::support::{LONG_TIMEOUT, TestCluster, WAIT};
 
 const POOL: &str = "upgraded";
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
-/// The feature levels that added pools and standbys.
-const POOLS_LEVEL: u32 = 12;
-const STANDBYS_LEVEL: u32 = 13;
 
 /// One ownership of an item, as its handler saw it.
 #[derive(Debug)]
@@ -65,19 +62,13 @@ pub(crate) struct PoolTraffic {
 }
 
 impl PoolTraffic {
-    /// Returns `None` for a release without pools.
-    pub(crate) async fn start(cluster: &TestCluster, level: u32) -> Option<Self> {
-        if level < POOLS_LEVEL {
-            return None;
-        }
+    pub(crate) async fn start(cluster: &TestCluster) -> Self {
         let (client, runs) = (cluster.client().unwrap(), Runs::default());
-        if level >= STANDBYS_LEVEL {
-            let policy = v1::PoolPolicy {
-                standbys: Some(1),
-                ..Default::default()
-            };
-            client.pool(POOL).set_policy(policy).await.unwrap();
-        }
+        let policy = v1::PoolPolicy {
+            standbys: Some(1),
+            ..Default::default()
+        };
+        client.pool(POOL).set_policy(policy).await.unwrap();
         let mut workers = Vec::new();
         for name in WORKERS {
             let runs = Arc::clone(&runs);
@@ -93,11 +84,11 @@ impl PoolTraffic {
             let worker = Worker::pool(&client, POOL, name).strict().ttl(LONG_TIMEOUT);
             workers.push(worker.start_prepared(handler).await.unwrap());
         }
-        Some(Self {
+        Self {
             client,
             workers,
             runs,
-        })
+        }
     }
 
     /// Adds an item, and then drains its owner, so that the current leader places and moves items.

@@ -193,16 +193,30 @@ impl TestCluster {
         replicas: usize,
         adjust: impl FnOnce(ClusterConfig) -> ClusterConfig,
     ) -> Self {
+        let cluster = Self::stopped_in_dir(directory, replicas, adjust).await;
+        cluster.start_only(cluster.processes()).await;
+        cluster
+    }
+
+    pub(crate) async fn stopped_in_dir(
+        directory: TempDir,
+        replicas: usize,
+        adjust: impl FnOnce(ClusterConfig) -> ClusterConfig,
+    ) -> Self {
         let permit = CLUSTER_PERMIT.acquire().await.unwrap();
         let config = adjust(ClusterConfig::new(QUORATE_BIN, directory.path()).replicas(replicas));
-        let cluster = Cluster::start(config).await.unwrap();
-        let running = Self {
-            cluster: Some(cluster),
+        Self {
+            cluster: Some(Cluster::stopped(config).unwrap()),
             directory: Some(directory),
             _permit: permit,
-        };
-        running.ready(LONG_TIMEOUT).await.unwrap();
-        running
+        }
+    }
+
+    pub(crate) async fn start_only(&self, processes: &[Process]) {
+        for process in processes {
+            process.start().unwrap();
+        }
+        self.ready(LONG_TIMEOUT).await.unwrap();
     }
 
     /// Returns the leader, once all replicas know it.

@@ -16,7 +16,7 @@ use crate::support::{LONG_TIMEOUT, TestCluster, path_from_env};
 
 pub(crate) struct Traffic {
     coordinator: Load,
-    pool: Option<PoolTraffic>,
+    pool: PoolTraffic,
     /// This workload checks consistency. Each of its clients has one plain gRPC connection without retries,
     /// so a restart fails the call that finds the connection closed.
     etcd: EtcdLoad,
@@ -26,7 +26,7 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    pub(crate) async fn start(cluster: &TestCluster, level: u32) -> Self {
+    pub(crate) async fn start(cluster: &TestCluster) -> Self {
         let options = EtcdLoadOptions {
             prefix: "upgrade".to_owned(),
             clients: 3,
@@ -38,7 +38,7 @@ impl Traffic {
         let (stop, stopped) = watch::channel(false);
         Self {
             coordinator: cluster.start_workload("upgrade").await,
-            pool: PoolTraffic::start(cluster, level).await,
+            pool: PoolTraffic::start(cluster).await,
             etcd: EtcdLoad::start(&cluster.seeds(), options, LONG_TIMEOUT)
                 .await
                 .unwrap(),
@@ -50,16 +50,12 @@ impl Traffic {
     pub(crate) async fn progress(&self) {
         self.coordinator.progress(100, LONG_TIMEOUT).await.unwrap();
         self.etcd.progress(50, LONG_TIMEOUT).await.unwrap();
-        if let Some(pool) = &self.pool {
-            pool.progress().await;
-        }
+        self.pool.progress().await;
     }
 
     /// A kill may fail the etcd calls in flight, which have no request ids. All other checks still apply.
     pub(crate) async fn check(self, cluster: &TestCluster, had_kills: bool) {
-        if let Some(pool) = self.pool {
-            pool.check().await;
-        }
+        self.pool.check().await;
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
         let etcd = self.etcd.finish(LONG_TIMEOUT).await.unwrap();

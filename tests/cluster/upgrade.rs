@@ -1,5 +1,5 @@
-//! A rolling upgrade from a release, under load. The `upgrade` stage of tests/full builds each release and
-//! runs these tests on it.
+//! A rolling upgrade from the previous release, under load. The `upgrade` stage of tests/full builds that
+//! release and runs these tests on it.
 
 use std::fs;
 use std::path::Path;
@@ -16,17 +16,8 @@ use crate::support::{
 };
 use crate::traffic::{Traffic, transfer};
 
-/// Each release, with its feature level (which gates new features, like etcd's cluster version).
-const RELEASES: [(&str, u32); 8] = [
-    ("0.1.0", 7),
-    ("0.2.0", 10),
-    ("0.3.0", 10),
-    ("0.4.0", 12),
-    ("0.5.0", 13),
-    ("0.6.0", 14),
-    ("0.7.0", 14),
-    ("0.8.0", 14),
-];
+/// The previous release, and its feature level (which gates new features, like etcd's cluster version).
+const RELEASE: (&str, u32) = ("0.9.0", 14);
 /// Longer than any delay before a leader raises the feature level.
 const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);
 
@@ -65,13 +56,10 @@ async fn rolling_upgrade(leader_version: LeaderVersion) {
     let config = ClusterConfig::new(&program, directory.path());
     let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
     let client = cluster.client().unwrap();
-    let version = status(&client, &cluster.processes()[0]).await.version;
-    // The feature levels can be equal, so only the version shows which binary a replica runs.
-    assert_ne!(version, env!("CARGO_PKG_VERSION"), "start the next version first");
-    let release = RELEASES.into_iter().find(|(released, _)| *released == version);
-    let (_, level) = release.unwrap_or_else(|| panic!("{version} is not a release"));
+    let (version, level) = RELEASE;
+    assert_eq!(status(&client, &cluster.processes()[0]).await.version, version);
     wait_for_level(&client, &cluster, level).await;
-    let traffic = Traffic::start(&cluster, level).await;
+    let traffic = Traffic::start(&cluster).await;
     traffic.progress().await;
 
     let mut upgrade_order = cluster.followers().await;

@@ -3,6 +3,7 @@
 
 mod crates;
 mod deprecations;
+mod feature_levels;
 mod features;
 mod imports;
 mod modules;

@@ -107,15 +107,6 @@ impl ServiceContext {
         started.map_err(status::unavailable)
     }
 
-    /// Fails on a follower, and below a feature level: an older replica would stop at a command of that level.
-    pub(crate) async fn require_feature_level(&self, level: u32, deadline: Instant) -> Result<(), Status> {
-        self.wait_for_start(deadline).await?;
-        self.check_leader()?;
-        let sessions = self.replica.sessions().map_err(status::unavailable)?;
-        let checked = sessions.require_feature_level(level, deadline).await;
-        checked.map_err(status::unavailable)?.map_err(status::rejected)
-    }
-
     pub(crate) async fn wait_for_other_leader(&self) -> v1::LeaderHint {
         let mut leadership = self.leadership.clone();
         loop {

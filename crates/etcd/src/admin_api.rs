@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_machine::{Command, Reply};
 use quorate_replica::{MemberChange, MemberError, Replica, Role, TransferError, Unavailable};
 use quorate_types::{Member, NodeId};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
-use tonic::Status;
 
 use crate::convert::maintenance::RaftStatus;
-use crate::error;
-use crate::replica_api::{self, ReplicaApi};
+use crate::replica_api::ReplicaApi;
 use crate::snapshot_file::SnapshotFile;
 
 /// The members, each with whether it is a voter.
@@ -48,18 +45,6 @@ pub(crate) trait AdminApi: ReplicaApi {
         permit: Arc<OwnedSemaphorePermit>,
         deadline: Instant,
     ) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
-}
-
-/// Proposes a command, or rejects it if a member that runs an older version could not apply it. Call this
-/// after a linearizable read, so that the local feature level (like etcd's cluster version) is current.
-pub(crate) async fn propose_if_supported<R: ReplicaApi>(
-    replica: &R,
-    command: Command,
-    deadline: Instant,
-) -> Result<Reply, Status> {
-    let supported = replica.local_image()?.supports(&command);
-    supported.map_err(error::rejected)?;
-    replica_api::propose(replica, command, deadline).await
 }
 
 impl AdminApi for Replica {

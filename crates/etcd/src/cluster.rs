@@ -20,13 +20,14 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::admin_api::{self, AdminApi};
+use crate::admin_api::AdminApi;
 use crate::auth::{AuthGuard, Credentials};
 use crate::convert::member::{self, AddAction, Members, Scheme};
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::gate::CutOffGate;
 use crate::rejection::{AdminError, Denied};
+use crate::replica_api;
 
 pub(crate) struct Cluster<R> {
     pub(crate) replica: R,
@@ -100,7 +101,7 @@ impl<R: AdminApi> Cluster<R> {
 
     /// Adds an unstarted member, or changes its peer address. Returns its id, and whether it existed.
     async fn change_unstarted(&self, command: Command, deadline: Instant) -> Result<(NodeId, bool), Status> {
-        match admin_api::propose_if_supported(&self.replica, command, deadline).await? {
+        match replica_api::propose(&self.replica, command, deadline).await? {
             Reply::Kv(KvReply::PendingMemberChanged { node, existed }) => Ok((node, existed)),
             _ => Err(Status::internal("unexpected result of a membership change")),
         }

@@ -191,13 +191,6 @@ pub(crate) fn bad_hashed_password() -> Status {
     ))
 }
 
-/// A `hashedPassword` is given while some replica runs an older version, which cannot verify it.
-pub(crate) fn hashed_password_needs_upgrade() -> Status {
-    Status::failed_precondition(
-        "etcdserver: hashedPassword needs every replica to be upgraded; send the password itself",
-    )
-}
-
 pub(crate) fn built_in_name() -> Status {
     Status::invalid_argument("etcdserver: this user name is that of a built-in login; choose another")
 }

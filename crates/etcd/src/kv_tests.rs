@@ -216,16 +216,6 @@ async fn without_a_leader_only_serializable_reads_are_served() {
 }
 
 #[tokio::test]
-async fn a_put_fails_while_a_member_runs_a_version_without_the_etcd_api() {
-    let kv = Kv::new(TestReplica::at_first_feature_level(), AuthGuard::new());
-    let rejected = error_of(kv.put(Request::new(put_request("a", "1"))).await);
-    assert_eq!(
-        rejected,
-        failure(Code::FailedPrecondition, "etcdserver: not capable")
-    );
-}
-
-#[tokio::test]
 async fn a_read_only_transaction_does_not_enter_the_log() {
     let kv = service();
     put_value(&kv, "a", "1").await;

@@ -26,13 +26,14 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::admin_api::{self, AdminApi};
+use crate::admin_api::AdminApi;
 use crate::auth::{AuthGuard, Credentials};
 use crate::convert::{alarm, maintenance as convert, to_i64, to_u64};
 use crate::deadline;
 use crate::error::{self, RpcResult};
 use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
 use crate::rejection::{AdminError, Denied};
+use crate::replica_api;
 use crate::rescue;
 use crate::snapshot_file::SnapshotFile;
 use crate::version::EtcdVersion;
@@ -114,7 +115,7 @@ impl<R: AdminApi> Maintenance<R> {
             return Ok(None);
         }
         let command = Command::Kv(KvCommand::SetAlarm { alarm, active });
-        let reply = admin_api::propose_if_supported(&self.replica, command, deadline).await?;
+        let reply = replica_api::propose(&self.replica, command, deadline).await?;
         let (kind, member) = (alarm.kind, alarm.member);
         tracing::warn!(%kind, member, "a client {} an alarm", if active { "raised" } else { "cleared" });
         Ok((active || reply == Reply::Kv(KvReply::AlarmSet { was_active: true })).then_some(alarm))

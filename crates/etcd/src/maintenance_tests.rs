@@ -338,19 +338,3 @@ async fn an_alarm_is_listed_and_blocks_puts_until_it_is_cleared() {
         Code::InvalidArgument
     );
 }
-
-#[tokio::test]
-async fn no_alarm_enters_the_log_while_a_member_runs_an_older_version() {
-    let replica = TestReplica::at_first_feature_level();
-    let service = Maintenance::new(replica.clone(), AuthGuard::new());
-    let position = replica.image().applied_index();
-    let raised = alarm_call(&service, AlarmAction::Activate, 1).await;
-    assert_eq!(
-        error_of(raised),
-        failure(Code::FailedPrecondition, "etcdserver: not capable")
-    );
-    alarm_call(&service, AlarmAction::Deactivate, 1)
-        .await
-        .expect("nothing to clear");
-    assert_eq!(replica.image().applied_index(), position);
-}

@@ -6,7 +6,6 @@ use axum::extract::Request;
 use axum::routing::{MethodRouter, post};
 use prost::Message;
 use quorate_replica::{HeartbeatOutcome, Replica};
-use quorate_state::feature;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::server::Grpc;
@@ -84,13 +83,9 @@ async fn features(
     request: tonic::Request<()>,
 ) -> RpcResult<Features> {
     let image = replica.read_anywhere(deadline::of(request.metadata())).await;
-    let level = image.map_err(error::unavailable)?.feature_level();
-    // A new cluster serves reads before it has agreed on its level.
-    if level < feature::KV_LEASES {
-        return Err(error::no_leader());
-    }
+    image.map_err(error::unavailable)?;
     Ok(Response::new(Features {
-        has_evictions: level >= feature::FENCED_WRITES,
+        has_evictions: true,
         has_lease_policy,
     }))
 }

@@ -171,7 +171,7 @@ impl TestReplica {
         replica
     }
 
-    pub(crate) fn at_first_feature_level() -> Self {
+    fn at_first_feature_level() -> Self {
         let inner = Inner {
             machine: Machine::genesis(),
             next_index: Index(0),

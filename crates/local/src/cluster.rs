@@ -39,6 +39,13 @@ impl Cluster {
         reason = "`async` shows callers that this needs a tokio runtime"
     )]
     pub async fn start(config: ClusterConfig) -> Result<Self, LocalError> {
+        let cluster = Self::stopped(config)?;
+        cluster.processes.iter().try_for_each(Process::start)?;
+        Ok(cluster)
+    }
+
+    /// Like [`Self::start`], but the caller starts each process.
+    pub fn stopped(config: ClusterConfig) -> Result<Self, LocalError> {
         assert!(
             config.replicas <= NAMES.len(),
             "a local cluster has at most {} replicas",
@@ -55,11 +62,7 @@ impl Cluster {
         let processes = numbered
             .map(|(number, (name, ports))| replica_process(&config, name, NodeId(number), ports, &list))
             .collect();
-        let cluster = Self { processes, config };
-        for process in &cluster.processes {
-            process.start()?;
-        }
-        Ok(cluster)
+        Ok(Self { processes, config })
     }
 
     /// Starts one more replica, which joins. Its [`Process::node`] is 0, because the cluster assigns its id.

@@ -82,7 +82,7 @@ impl Command {
     }
 
     /// The feature level that the command needs.
-    pub(crate) fn feature_level(&self) -> u32 {
+    pub fn feature_level(&self) -> u32 {
         match self {
             Self::Kv(command) => command.feature_level(),
             Self::CheckedTxn(_) => feature::CHECKED_TXNS,

@@ -208,12 +208,7 @@ impl Attempt<'_> {
     }
 
     fn timeouts(&self) -> u32 {
-        match self.item.retry {
-            Some(retry) => retry.timeouts,
-            // Below feature level 13, timeouts have no count of their own.
-            None if self.item.last_fault() == Some(Fault::Hung) => self.item.failures,
-            None => 0,
-        }
+        self.item.retry.map_or(0, |retry| retry.timeouts)
     }
 }
 

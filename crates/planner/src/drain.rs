@@ -39,7 +39,7 @@ fn review_move(
     // An earlier leader may have started the move.
     state.active_moves.insert(work, InFlightMove { from, to, weight });
     let (kind, target) = (work.kind(), context.workers.index_of(to)?);
-    if kind.is_exclusive() || context.workers.live[target].progress.is_none() {
+    if kind.is_exclusive() {
         return None;
     }
     let should_cancel = target == draining

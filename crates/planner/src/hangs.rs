@@ -97,8 +97,6 @@ fn check(
         < deadline_ms(context, state, index, &overdue)
     {
         let short_since = state.short_since.get(&worker.id).copied();
-        // Below feature level 13 the age of an assignment is unknown.
-        overdue.retain(|run| run.ordered_at > LogTime(0));
         overdue.retain(|run| {
             short_since.is_some_and(|since| {
                 let silent_ms = state.silent_ms(worker.id, run, since.max(run.ordered_at), now);

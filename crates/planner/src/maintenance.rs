@@ -94,7 +94,7 @@ fn purge(context: &Context<'_>, state: &mut PlannerState) -> Option<DataCommand>
     if context.limits.may_purge {
         return Some(DataCommand::PurgeSegments);
     }
-    if context.image.is_purge_wait_over()? {
+    if context.image.is_purge_wait_over() {
         return Some(DataCommand::AwaitPurge { elapsed_ms: 0 });
     }
     if context.now.0.saturating_sub(since.0) < PURGE_WAIT_STEP_MS {

@@ -15,7 +15,7 @@ use crate::workers::LiveWorker;
 
 /// After this many errors, or crashes while it loads, an item also tries the workers that it would otherwise avoid.
 pub(crate) const FAILURES_BEFORE_LAST_RESORT: u32 = 3;
-/// Below feature level 11, an item does not record where it has failed, and rotates among this many workers.
+/// An item that failed below feature level 11 has no record of where, and rotates among this many workers.
 const RETRY_WORKERS_MAX: usize = 4;
 
 /// Why a worker of the right kind is not eligible for an assignment.

@@ -312,7 +312,7 @@ impl Pass<'_> {
                 self.change(work, copy.worker, CopyAction::Remove);
             }
         }
-        // Below the feature level that counts crashes, nothing keeps the copies of poison off the survivors.
+        // Only counted crashes keep the copies of poison off the survivors.
         let is_contained = item.crashes.is_some() && item.last_fault() == Some(Fault::Crashed);
         let keeps_failing =
             !is_contained && item.failures.saturating_sub(item.run_crashes()) > ITEM_FAILURES_MAX;

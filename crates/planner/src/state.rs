@@ -145,7 +145,7 @@ impl PlannerState {
     pub(crate) fn update_moves(&mut self, image: &CoordinatorState, now: LogTime) {
         // A move that an earlier leader began can take as long as a load.
         let inherited = self.started_at.is_none().then(|| image.work_in_transit());
-        for (to, work) in inherited.flatten().into_iter().flatten() {
+        for (to, work) in inherited.into_iter().flatten() {
             let item = image.work_state(work).unwrap_or_default();
             if let (Some(from), weight, true) = (item.holder, item.weight, item.awaits_copy()) {
                 self.active_moves.insert(work, InFlightMove { from, to, weight });

@@ -15,9 +15,6 @@ pub(crate) fn deadline(
     work: WorkItemId,
     item: &WorkState,
 ) -> Option<LogTime> {
-    if !context.image.can_give_way() {
-        return None;
-    }
     if item.promoted.is_none() || item.is_moving() || !item.copies.iter().any(|copy| copy.ready) {
         return None;
     }

@@ -26,7 +26,7 @@ pub(crate) struct LiveWorker {
     pub(crate) kind: WorkerKind,
     pub(crate) draining: bool,
     pub(crate) profile: Arc<WorkerProfile>,
-    /// `None` below the feature level that tracks it. It includes the moves planned so far.
+    /// It includes the moves planned so far.
     pub(crate) progress: Option<WorkerProgress>,
     pub(crate) faults: Vec<WorkerFaults>,
     /// The part of its wait for an outcome in which it has reported progress. Set by `hangs`.
@@ -373,18 +373,10 @@ impl Workers {
 
     fn count_transit(&mut self, image: &CoordinatorState, budget_percent: u64) {
         let (kind, mut stopped) = (WorkKind::DataChannel, 0);
-        if let Some(moves) = image.work_in_transit() {
-            for (to, work) in moves {
-                stopped += u64::from(work.kind() == kind);
-                if let Some(index) = self.index_of(to) {
-                    self.live[index].arriving += 1;
-                }
-            }
-        } else {
-            // Older feature levels do not record moves, so any pending assignment may be one.
-            for worker in &mut self.live {
-                worker.arriving = worker.pending();
-                stopped += worker.pending() * u64::from(worker.accepts(kind) && worker.is_proven(kind));
+        for (to, work) in image.work_in_transit() {
+            stopped += u64::from(work.kind() == kind);
+            if let Some(index) = self.index_of(to) {
+                self.live[index].arriving += 1;
             }
         }
         let items: u64 = self.live.iter().map(|worker| worker.count(kind)).sum();

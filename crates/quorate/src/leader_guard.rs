@@ -12,7 +12,6 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_kv::KvTxn;
 use quorate_machine::{Command, Outcome};
 use quorate_replica::{Leadership, Unavailable};
-use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::Term;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
@@ -25,7 +24,6 @@ use crate::store::pipeline::Pipeline;
 use crate::store::txn::as_root;
 use crate::yielding::yield_before_error;
 
-const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the leader's tasks and services share on one replica.
@@ -152,20 +150,9 @@ impl LeaderGuard {
         }
     }
 
-    /// A new cluster accepts no write until its members have agreed on a feature level.
-    pub(crate) async fn wait_for_formation(&self, deadline: Instant) -> Result<(), StoreError> {
-        while self.store().read_local()?.0.feature_level() == FEATURE_LEVEL_FIRST
-            && self.is_valid()
-            && Instant::now() < deadline
-        {
-            sleep(FORMATION_POLL_INTERVAL).await;
-        }
-        Ok(())
-    }
-
     pub(crate) async fn propose(&self, command: &Command, frees_space: bool) -> Result<Outcome, StoreError> {
         let (replica, deadline) = (&self.store().replica, Instant::now() + TIMEOUT);
-        self.admit(command, deadline).await?;
+        self.store().permission(Some(self.term)).await?;
         let proposed = replica.propose_in_term(command, self.term, frees_space, deadline);
         Ok(proposed.await.map_err(write_error)?.outcome)
     }
@@ -178,16 +165,9 @@ impl LeaderGuard {
         until_queued: Box<dyn Send>,
     ) -> Result<Option<Outcome>, StoreError> {
         let (replica, deadline) = (&self.store().replica, Instant::now() + TIMEOUT);
-        self.admit(command, deadline).await?;
+        self.store().permission(Some(self.term)).await?;
         let proposed = replica.propose_once_in_term(command, self.term, frees_space, deadline, until_queued);
         Ok(proposed.await.map_err(write_error)?.map(|result| result.outcome))
-    }
-
-    async fn admit(&self, command: &Command, deadline: Instant) -> Result<(), StoreError> {
-        self.wait_for_formation(deadline).await?;
-        self.store().permission(Some(self.term)).await?;
-        let image = self.store().read_local()?.0;
-        image.supports(command).map_err(StoreError::rejected)
     }
 
     /// Waits until the views have everything that this replica has applied. Fails if the term ends first, or

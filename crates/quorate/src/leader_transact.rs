@@ -100,7 +100,6 @@ impl LeaderGuard {
                 let is_starving = conflicts >= OVERLAPPING_RUNS_MAX;
                 let may_overlap = !is_starving && !was_rejected;
                 let run = async {
-                    self.wait_for_formation(retry_until).await?;
                     let ticket = queue.enter(method, deadline).map_err(StoreError::no_turn)?;
                     self.run_in_order(body, ticket, may_overlap).await
                 };

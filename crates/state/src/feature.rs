@@ -83,5 +83,8 @@ pub const PREPARED_UPDATES: u32 = 14;
 /// Changes no command. It shows that every replica has had `require_permissions` true by default.
 pub const PERMISSIONS_BY_DEFAULT: u32 = 15;
 
+/// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
+pub const FEATURE_LEVEL_MIN: u32 = 14;
+
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = 14;
+pub const FEATURE_LEVEL_MAX: u32 = 15;

@@ -2,8 +2,6 @@
 
 use quorate_api::v1;
 use quorate_coordinator::{CoordinatorRejection, LeaseId};
-use quorate_machine::Rejection;
-use quorate_state::feature;
 use quorate_types::Epoch;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
@@ -16,8 +14,6 @@ impl_reads! {
 
     GetTokensRequest -> GetTokensResponse {
         check convert_list("work", self.work.clone(), REPORTS_PER_MESSAGE_MAX, |work| work_from_proto(&work));
-        let (needs, has) = (feature::POOLS, image.feature_level());
-        let () = (has >= needs).then_some(()).ok_or(Rejection::FeatureLevel { needs, has })?;
         let (session, epoch) = (LeaseId(self.session_id), Epoch(self.epoch));
         let live = image.session(session).filter(|live| live.epoch == epoch);
         let live = live.ok_or(CoordinatorRejection::SessionFenced { session, epoch })?;

@@ -2,7 +2,6 @@
 
 use quorate_api::v1;
 use quorate_coordinator::{POOL_KIND, Policy, PolicySettings, PoolChange, PoolView};
-use quorate_state::feature;
 
 use super::read::{impl_reads, name_lengths};
 use super::write::Proposal;
@@ -51,17 +50,7 @@ fn to_proto(policy: Policy) -> v1::PoolPolicy {
         restart_grace_ms: policy.restart_grace_ms,
         standbys: Some(policy.standbys),
         set_aside_after_crashes: policy.set_aside_after_crashes,
-        // A policy that is read and written back must not need a higher feature level.
         prepared_updates: policy.prepared_updates.then_some(true),
-    }
-}
-
-/// The feature level that a change needs.
-pub(crate) fn feature_level(request: &v1::SetPoolPolicyRequest) -> u32 {
-    match &request.policy {
-        Some(policy) if policy.prepared_updates.is_some() => feature::PREPARED_UPDATES,
-        Some(policy) if policy.set_aside_after_crashes.is_some() => feature::CRASH_COUNTS,
-        _ => feature::LASTING_RUNS,
     }
 }
 

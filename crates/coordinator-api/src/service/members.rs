@@ -52,7 +52,6 @@ impl v1::pending_members_server::PendingMembers for Members {
             .any(|member| new_member.matches(member));
         if image.kv_auth().is_on() && !is_member {
             let (command, request_id) = (Command::from(new_member), None);
-            image.supports(&command).map_err(status::rejected)?;
             drop(image);
             self.0
                 .propose(&Proposal { command, request_id }, deadline)

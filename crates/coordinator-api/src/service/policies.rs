@@ -40,9 +40,7 @@ impl v1::pool_policies_server::PoolPolicies for Policies {
             .require_pool_user(&request, &request.get_ref().pool)
             .await?;
         let deadline = deadline::for_call(request.metadata());
-        let level = policy::feature_level(request.get_ref());
         let proposal = policy::proposal(request.into_inner()).map_err(status::malformed)?;
-        self.0.require_feature_level(level, deadline).await?;
         self.0.propose(&proposal, deadline).await?;
         Ok(Response::new(v1::SetPoolPolicyResponse {}))
     }

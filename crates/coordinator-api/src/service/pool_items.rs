@@ -3,7 +3,6 @@
 use quorate_api::v1;
 use quorate_coordinator::{CoordinatorReply, PoolChange, WorkReply};
 use quorate_machine::Reply;
-use quorate_state::feature;
 use tonic::{Request, Response, Status};
 
 use super::handler::RpcResult;
@@ -25,9 +24,6 @@ impl v1::pool_items_server::PoolItems for PoolItems {
             .await?;
         let deadline = deadline::for_call(request.metadata());
         let proposal = batch_proposal(request.into_inner()).map_err(status::malformed)?;
-        self.0
-            .require_feature_level(feature::CHECKED_TXNS, deadline)
-            .await?;
         self.0.propose(&proposal, deadline).await?;
         Ok(Response::new(v1::PutPoolItemsResponse {}))
     }
@@ -45,9 +41,6 @@ impl v1::pool_items_server::PoolItems for PoolItems {
         let mut proposal =
             proposal(item.pool, PoolChange::SetWeight { key, weight }).map_err(status::malformed)?;
         proposal.request_id = request_id(item.request).map_err(status::malformed)?;
-        self.0
-            .require_feature_level(feature::ITEM_WEIGHTS, deadline)
-            .await?;
         match self.0.propose(&proposal, deadline).await? {
             Reply::Coordinator(CoordinatorReply::Work(WorkReply::Stepped { done: found })) => {
                 Ok(Response::new(v1::SetPoolItemWeightResponse { found }))

@@ -6,7 +6,7 @@ use quorate_api::v1;
 use quorate_coordinator::{CoordinatorReply, POOL_WORKER_KIND, PoolChange, WorkCommand, WorkReply};
 use quorate_host::Connection;
 use quorate_machine::Reply;
-use quorate_state::{feature, truncated};
+use quorate_state::truncated;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -39,9 +39,6 @@ impl Pools {
     ) -> Result<Reply, Status> {
         let mut proposal = proposal(pool, change).map_err(status::malformed)?;
         proposal.request_id = request_id(id).map_err(status::malformed)?;
-        self.context
-            .require_feature_level(feature::POOLS, deadline)
-            .await?;
         self.context.propose(&proposal, deadline).await
     }
 }

@@ -62,8 +62,6 @@ impl v1::worker_health_server::WorkerHealth for WorkerHealth {
         let collection =
             selected_collection(&image, request.get_ref().collection_id).map_err(status::rejected)?;
         let retry = Command::from(WorkCommand::Retry { collection });
-        // A replica of an older release would stop at this command.
-        image.supports(&retry).map_err(status::rejected)?;
         let mut builds: Vec<_> = image.failed_builds().map(|build| build.work).collect();
         builds.retain(|work| collection.is_none_or(|id| work.collection() == id));
         drop(image);

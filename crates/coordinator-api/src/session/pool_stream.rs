@@ -12,7 +12,6 @@ use quorate_coordinator::{CoordinatorReply, LeaseId, POOL_WORKER_KIND, PoolChang
 use quorate_host::Connection;
 use quorate_machine::{Reply, StateImage};
 use quorate_server::status_message::millis;
-use quorate_state::feature;
 use quorate_types::{Epoch, Revision};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout};
@@ -171,9 +170,8 @@ impl PoolStream {
     ) -> Result<(LeaseId, Epoch), Status> {
         let request =
             pool::open_request(&open).map_err(|error| status::malformed(error.nested_in("open")))?;
-        self.context
-            .require_feature_level(feature::POOLS, deadline)
-            .await?;
+        self.context.wait_for_start(deadline).await?;
+        self.context.check_leader()?;
         let join = match request {
             OpenRequest::Resume { session, epoch } => return Ok((session, epoch)),
             OpenRequest::New { mut worker, ttl_ms } => {

@@ -23,7 +23,6 @@ use quorate_host::Connection;
 use quorate_machine::{Outcome, Rejection, Reply};
 use quorate_replica::SessionGrant;
 use quorate_server::status_message::millis;
-use quorate_state::feature;
 use quorate_types::{Epoch, Revision};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::yield_now;
@@ -200,12 +199,6 @@ impl AttachStream {
         let fail = |error| Action::Fail(status::unavailable(error));
         match request {
             OpenRequest::New { worker, ttl_ms } => {
-                if worker.is_strict() {
-                    self.context
-                        .require_feature_level(feature::POOLS, deadline)
-                        .await
-                        .map_err(Action::Fail)?;
-                }
                 let sessions = self.context.replica().sessions().map_err(fail)?;
                 let worker = with_process(worker, self.process);
                 let replacement = (self.context.replica().stale_image().ok())

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_state::feature;
-
 use crate::object_id::{LeaseId, WorkerId};
 use crate::session::Session;
 use crate::state::CoordinatorState;
@@ -18,11 +16,6 @@ impl CoordinatorState {
     /// The items of which a worker has a copy.
     pub fn copies(&self, worker: WorkerId) -> impl Iterator<Item = WorkItemId> + use<'_> {
         keys(&self.metadata.rows, COPIES.prefix(worker)).map(|(_, work): (WorkerId, _)| work)
-    }
-
-    /// Whether the feature level allows [`WorkCommand::GiveWay`](crate::WorkCommand::GiveWay).
-    pub fn can_give_way(&self) -> bool {
-        self.feature_level() >= feature::PREPARED_UPDATES
     }
 
     /// How many items a draining worker has yet to hand over; `None` unless it drains. After its last run, these are

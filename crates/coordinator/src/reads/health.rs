@@ -1,6 +1,5 @@
 //! Reads of sick workers, and of work that is set aside.
 
-use quorate_state::feature;
 use quorate_types::LogTime;
 
 use crate::object_id::WorkerId;
@@ -45,11 +44,9 @@ impl CoordinatorState {
         policy::get(&self.metadata.rows, kind)
     }
 
-    /// The items that have not been ready since a move began, each with the worker that is to run it, or 0. `None`
-    /// below the feature level that tracks them.
-    pub fn work_in_transit(&self) -> Option<impl Iterator<Item = (WorkerId, WorkItemId)> + use<'_>> {
-        (self.feature_level() >= feature::LASTING_RUNS)
-            .then(|| keys(&self.metadata.rows, IN_TRANSIT.table_prefix()))
+    /// The items that have not been ready since a move began, each with the worker that is to run it, or 0.
+    pub fn work_in_transit(&self) -> impl Iterator<Item = (WorkerId, WorkItemId)> + use<'_> {
+        keys(&self.metadata.rows, IN_TRANSIT.table_prefix())
     }
 
     /// The items that were in crashes, each after its [count](crate::WorkState::crash_count), the highest first.
@@ -123,10 +120,9 @@ impl CoordinatorState {
     }
 
     /// The index builds that are not set aside, but have failed for so long that they are reported as failed. Reads
-    /// all unfinished builds. Empty below the feature level that can retry them.
+    /// all unfinished builds.
     pub fn failed_builds(&self) -> impl Iterator<Item = SetAsideWork> + use<'_> {
         work::row::of_kind(&self.metadata.rows, WorkKind::IndexTask)
-            .take_while(|_| self.feature_level() >= feature::BUILD_RETRIES)
             .filter(|(_, task)| has_failed(task) && !task.is_set_aside() && !task.retired)
             .map(|(work, task)| SetAsideWork {
                 work,

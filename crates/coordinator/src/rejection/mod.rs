@@ -99,10 +99,7 @@ pub enum CoordinatorRejection {
          new one"
     )]
     SessionFenced { session: LeaseId, epoch: Epoch },
-    #[error(
-        "the session limit is reached ({SESSIONS_MAX}, or half of that below feature level 5); close one \
-         first"
-    )]
+    #[error("the session limit is reached ({SESSIONS_MAX}); close one first")]
     SessionLimit,
     #[error("there is no worker {id} that accepts assignments; its session may have ended")]
     WorkerNotFound { id: WorkerId },

@@ -40,7 +40,6 @@ use quorate_api::etcdserverpb::{
 use quorate_host::entropy;
 use quorate_kv::{KvAuthChange, KvAuthError, KvCaller, KvPassword, KvReply, KvRequirement, KvSigningKey};
 use quorate_machine::{Command, Reply, StateImage};
-use quorate_state::feature::ETCD_OPERATIONS;
 use quorate_tls::BuiltInLogin;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -132,13 +131,11 @@ impl<R: ReplicaApi> Auth<R> {
             .guard
             .require(&self.replica, credentials, &KvRequirement::Root, deadline);
         required.await.map_err(error::denied)?;
-        let use_bcrypt = self.current_image(deadline).await?.feature_level() >= ETCD_OPERATIONS;
         match password {
             NewPassword::Plain(password) => {
-                let hashed = self.passwords.hash(password, use_bcrypt, deadline).await;
+                let hashed = self.passwords.hash(password, deadline).await;
                 hashed.map_err(|_| error::too_many_requests())
             }
-            NewPassword::Hashed(_) if !use_bcrypt => Err(error::hashed_password_needs_upgrade()),
             NewPassword::Hashed(hash) => password::parse_hashed(&hash).ok_or_else(error::bad_hashed_password),
         }
     }

@@ -1,8 +1,8 @@
 //! Hashes and verifies passwords.
 //!
 //! Only a salted hash enters the log. Hashing runs on blocking threads, a few at once, and the queue for them
-//! is bounded in length and in time. New passwords get bcrypt, as in etcd. PBKDF2 is used until all members
-//! are upgraded to a version that has bcrypt, and for passwords that bcrypt would truncate.
+//! is bounded in length and in time. New passwords get bcrypt, as in etcd. PBKDF2 is used for passwords
+//! that bcrypt would truncate.
 //!
 //! After a restart, all clients log in at once. Logins with the same user and password share one hash, and each
 //! user has one hash at a time, so that wrong passwords for one user do not keep the others out.
@@ -158,18 +158,12 @@ impl PasswordHasher {
         }
     }
 
-    /// Hashes a new password. `use_bcrypt` is true if every replica can verify a bcrypt hash.
-    pub(super) async fn hash(
-        &self,
-        password: String,
-        use_bcrypt: bool,
-        deadline: Instant,
-    ) -> Result<KvPassword, Busy> {
+    /// Hashes a new password.
+    pub(super) async fn hash(&self, password: String, deadline: Instant) -> Result<KvPassword, Busy> {
         let salt = entropy::random_u128().to_be_bytes();
         let _queue_slot = self.queue_slot()?;
         let hashed = self.run_with_permit(move || {
-            let preferred = use_bcrypt.then(|| bcrypt_hash(&password, salt)).flatten();
-            preferred.unwrap_or_else(|| pbkdf2_hash(&password, salt))
+            bcrypt_hash(&password, salt).unwrap_or_else(|| pbkdf2_hash(&password, salt))
         });
         timeout_at(deadline, hashed).await.map_err(|_| Busy)?
     }
@@ -274,15 +268,14 @@ mod tests {
         use KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
         let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
         let (longest, too_long) = ("x".repeat(71), "x".repeat(72));
-        for (password, use_bcrypt, kind) in [
-            ("secret", true, Bcrypt),
-            ("", true, Bcrypt),
-            (longest.as_str(), true, Bcrypt),
-            (too_long.as_str(), true, Pbkdf2HmacSha512),
-            ("é\0é", true, Pbkdf2HmacSha512),
-            ("secret", false, Pbkdf2HmacSha512),
+        for (password, kind) in [
+            ("secret", Bcrypt),
+            ("", Bcrypt),
+            (longest.as_str(), Bcrypt),
+            (too_long.as_str(), Pbkdf2HmacSha512),
+            ("é\0é", Pbkdf2HmacSha512),
         ] {
-            let hash = || passwords.hash(password.to_owned(), use_bcrypt, deadline());
+            let hash = || passwords.hash(password.to_owned(), deadline());
             let (stored, again) = (hash().await.unwrap(), hash().await.unwrap());
             assert_eq!(stored.kind, kind, "{password:?}");
             assert_ne!(stored, again, "each hash has a different salt");
@@ -321,7 +314,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
         let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
-        let hash = || passwords.hash("secret".to_owned(), true, deadline());
+        let hash = || passwords.hash("secret".to_owned(), deadline());
         let (stored, other_hash) = (hash().await.unwrap(), hash().await.unwrap());
         for (password, want) in [("secret", true), ("guess", false)] {
             assert_eq!(
@@ -358,7 +351,7 @@ mod tests {
             .acquire_many(concurrency)
             .await
             .expect("all permits are free");
-        let late = passwords.hash("a".to_owned(), true, Instant::now()).await;
+        let late = passwords.hash("a".to_owned(), Instant::now()).await;
         assert_eq!(late, Err(Busy), "the deadline has passed");
         let full = u32::try_from(PASSWORDS_WAITING_MAX).unwrap();
         let waiting = passwords
@@ -367,10 +360,10 @@ mod tests {
             .await
             .expect("the queue is empty");
         drop(permits);
-        let rejected = passwords.hash("a".to_owned(), true, deadline()).await;
+        let rejected = passwords.hash("a".to_owned(), deadline()).await;
         assert_eq!(rejected, Err(Busy), "the queue is full");
         drop(waiting);
-        assert!(passwords.hash("a".to_owned(), true, deadline()).await.is_ok());
+        assert!(passwords.hash("a".to_owned(), deadline()).await.is_ok());
     }
 
     /// A hasher that starts no hash until it is given permits.

@@ -8,8 +8,6 @@
 use quorate_host::request::{Fact, note};
 use quorate_kv::{KvAuthError, KvCommand, KvRejection, KvRequirement};
 use quorate_machine::{Command, Rejection, Reply, RequestId, StateImage};
-use quorate_replica::FencedProgram;
-use quorate_state::feature::FENCED_WRITES;
 use quorate_types::ClientId;
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
@@ -153,7 +151,7 @@ impl AuthGuard {
             return Err(error::no_space());
         }
         if let Some(header) = &credentials.required_leases {
-            command = require_leases(replica, header, command)?;
+            command = require_leases(header, command)?;
         }
         let result = replica.propose_proxied(command, request, deadline).await;
         let rejection = match result.map_err(error::unavailable)? {
@@ -177,11 +175,7 @@ impl AuthGuard {
     }
 }
 
-fn require_leases<R: ReplicaApi>(
-    replica: &R,
-    header: &AsciiMetadataValue,
-    command: Command,
-) -> Result<Command, Status> {
+fn require_leases(header: &AsciiMetadataValue, command: Command) -> Result<Command, Status> {
     let parse = |text: &str| -> Option<Vec<i64>> {
         text.splitn(REQUIRED_LEASES_MAX, ',')
             .map(|id| id.parse().ok())
@@ -190,12 +184,5 @@ fn require_leases<R: ReplicaApi>(
     let leases = header.to_str().ok().and_then(parse);
     let leases = leases
         .ok_or_else(|| Status::invalid_argument(format!("etcdserver: invalid {REQUIRED_LEASES_HEADER}")))?;
-    if replica.local_image()?.feature_level() >= FENCED_WRITES {
-        Ok(Command::RequireLeases(leases, Box::new(command)))
-    } else if leases.iter().any(|lease| FencedProgram::of(*lease).is_some()) {
-        // Such a lease is granted only at that level, so this replica lags. The proxy retries the write.
-        Err(error::no_leader())
-    } else {
-        Ok(command)
-    }
+    Ok(Command::RequireLeases(leases, Box::new(command)))
 }

@@ -466,35 +466,27 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
 }
 
 #[tokio::test]
-async fn bcrypt_is_used_only_once_every_replica_supports_it_and_older_hashes_keep_working() {
+async fn bcrypt_and_pbkdf2_hashes_both_log_in() {
     use quorate_kv::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
-    let replica = TestReplica::at_first_feature_level();
-    let raise_feature_level = |level| {
-        assert!(matches!(
-            replica.apply(&Command::RaiseFeatureLevel { level }),
-            Ok(Ok(_))
-        ))
-    };
-    let kind = |name: &str| Some(replica.image().kv_auth().user(name)?.password.as_ref()?.kind);
-    let auth = Auth::new(
-        replica.clone(),
-        AuthGuard::new(),
-        TaskTracker::new(),
-        Handle::current(),
-    );
-    raise_feature_level(ETCD_OPERATIONS - 1);
-    enable_auth(&replica);
-    let added = auth.user_add(request_as("root", add_hashed("old", HASHED))).await;
-    assert_eq!(error_of(added).0, Code::FailedPrecondition);
-    auth.user_add(request_as("root", add("old", "secret")))
-        .await
-        .unwrap();
-    raise_feature_level(ETCD_OPERATIONS);
-    auth.user_add(request_as("root", add("new", "secret")))
-        .await
-        .unwrap();
-    assert_eq!((kind("old"), kind("new")), (Some(Pbkdf2HmacSha512), Some(Bcrypt)));
-    for name in ["old", "new"] {
-        log_in(&auth, name, "secret").await.unwrap();
+    let (auth, _) = services();
+    enable_auth(&auth.replica);
+    for (name, password, kind) in [
+        ("short", "secret", Bcrypt),
+        ("long", &"x".repeat(72), Pbkdf2HmacSha512),
+    ] {
+        auth.user_add(request_as("root", add(name, password)))
+            .await
+            .unwrap();
+        let image = auth.replica.image();
+        let stored = image
+            .kv_auth()
+            .user(name)
+            .unwrap()
+            .password
+            .as_ref()
+            .unwrap()
+            .kind;
+        assert_eq!(stored, kind);
+        log_in(&auth, name, password).await.unwrap();
     }
 }

@@ -17,8 +17,6 @@ use quorate_state::Inconsistency;
 use quorate_types::{ClientId, Index};
 
 use crate::clients::IdleClient;
-use crate::command::Command;
-use crate::rejection::Rejection;
 use crate::reply::Outcome;
 use crate::state::State;
 use crate::{audit, digest};
@@ -142,17 +140,6 @@ impl StateImage {
     /// Like [`Self::clients_to_evict`], but no client counts as idle.
     pub fn clients_above_limit(&self) -> Vec<IdleClient> {
         self.state.clients.to_evict(quorate_types::LogTime(0))
-    }
-
-    /// Checks that every member can decode `command`. A replica of an earlier release stops at an entry that
-    /// it does not know, so check a command of a recent feature level before proposing it.
-    pub fn supports(&self, command: &Command) -> Result<(), Rejection> {
-        let (needs, has) = (command.feature_level(), self.feature_level());
-        if needs > has {
-            Err(Rejection::FeatureLevel { needs, has })
-        } else {
-            Ok(())
-        }
     }
 
     /// Drops the metadata history, to save memory in an image that is held for a long time. The returned

@@ -87,7 +87,6 @@ fn alarms_are_bounded_and_need_their_feature_level() {
     let command = set(NoSpace, u64::MAX, true);
     let mut old = TestMachine::new();
     let too_low = Rejection::FeatureLevel { needs: 9, has: 1 };
-    assert_eq!(old.machine.image().supports(&command), Err(too_low.clone()));
     assert_eq!(old.apply(&command), Err(too_low));
 
     let mut node = new_machine();

@@ -1,7 +1,7 @@
 //! Each promise of docs/internals/placement.md by itself, with tighter bounds than a mean can give.
 
 use quorate_coordinator::{POOL_KIND, PolicySettings, PoolChange};
-use quorate_state::feature::{FEATURE_LEVEL_MAX, POOLS};
+use quorate_state::feature::{FEATURE_LEVEL_MAX, LASTING_RUNS, POOLS};
 
 use crate::real::Real;
 use crate::schedule::{Defect, Event, Setup};
@@ -261,8 +261,13 @@ fn heavy_items_are_separated() {
 
 #[test]
 fn work_is_placed_before_during_and_after_an_upgrade() {
-    for defect in [Defect::FailsAtOnce, Defect::Hangs, Defect::CrashesAfter(0)] {
-        let mut world = World::new(Real::new(POOLS), setup(3, 30));
+    // The planner limits the moves to a crashing worker only where the state records moves.
+    for (level, defect) in [
+        (POOLS, Defect::FailsAtOnce),
+        (POOLS, Defect::Hangs),
+        (LASTING_RUNS, Defect::CrashesAfter(0)),
+    ] {
+        let mut world = World::new(Real::new(level), setup(3, 30));
         for event in [
             Event::Put(1, Defect::FailsAtOnce),
             Event::Set(0, Some(defect)),

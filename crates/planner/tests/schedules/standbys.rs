@@ -1,7 +1,7 @@
 //! What prepared copies promise, with loads that take 5 s.
 
 use quorate_coordinator::{PoolChange, WorkCommand, WorkMove, WorkState, audit_rows};
-use quorate_state::feature::{FEATURE_LEVEL_MAX, POOLS};
+use quorate_state::feature::FEATURE_LEVEL_MAX;
 
 use crate::control::TTL_MS;
 use crate::promises::{all_run, set_policy, setup};
@@ -200,17 +200,15 @@ fn copies_end_with_their_payload_their_item_and_the_policy() {
 }
 
 #[test]
-fn copies_need_a_worker_that_prepares_and_the_feature_level() {
-    let (mut plain, mut old) = (Real::new(FEATURE_LEVEL_MAX).with_standbys(1), Real::new(POOLS));
-    (plain.prepares, old.prepares) = (false, true);
-    for real in [plain, old] {
-        let mut world = World::new(real, slow(1, 4));
-        world.apply(Event::Start(None));
-        assert!(!world.within(20_000, |world| {
-            items(world).iter().any(|item| !item.copies.is_empty())
-        }));
-        assert!(world.is_balanced());
-    }
+fn copies_need_a_worker_that_prepares() {
+    let mut real = Real::new(FEATURE_LEVEL_MAX).with_standbys(1);
+    real.prepares = false;
+    let mut world = World::new(real, slow(1, 4));
+    world.apply(Event::Start(None));
+    assert!(!world.within(20_000, |world| {
+        items(world).iter().any(|item| !item.copies.is_empty())
+    }));
+    assert!(world.is_balanced());
 }
 
 #[test]

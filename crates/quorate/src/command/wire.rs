@@ -25,7 +25,7 @@ pub(super) struct Invocation {
     pub(super) fingerprint: Vec<u8>,
     #[prost(bytes = "vec", tag = "4")]
     pub(super) json: Vec<u8>,
-    /// The hash of the command and the caller's own fingerprint, if it has one. Release 0.7.0 ignores it.
+    /// The hash of the command and the caller's own fingerprint, if it has one.
     #[prost(bytes = "vec", tag = "5")]
     pub(super) caller_fingerprint: Vec<u8>,
 }
@@ -96,7 +96,6 @@ impl Failure {
             NotExecuted::KeyReused => Code::AlreadyExists,
             NotExecuted::Unsupported => Code::Unimplemented,
             NotExecuted::Failed => Code::Internal,
-            // Release 0.7.0 reads these two as `Failed`.
             NotExecuted::AlreadyExists => Code::Aborted,
             NotExecuted::Invalid => Code::InvalidArgument,
         };

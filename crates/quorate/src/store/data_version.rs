@@ -51,7 +51,6 @@ impl KeyStore {
         for (member, state) in peers.map_err(|error| error.to_string())? {
             let supported = match state {
                 PeerState::Reported(report) => report.supported_version,
-                PeerState::OldRelease => 0,
                 PeerState::Absent => {
                     return Err(format!(
                         "the member {} does not respond; try again when it is ready, or remove it",

@@ -11,8 +11,6 @@ use crate::health::report::Report;
 
 pub(crate) enum PeerState {
     Reported(Report),
-    /// It runs Quorate 0.4.0 or earlier.
-    OldRelease,
     Absent,
 }
 
@@ -20,7 +18,7 @@ impl PeerState {
     pub(crate) fn report(&self) -> Option<&Report> {
         match self {
             Self::Reported(report) => Some(report),
-            Self::OldRelease | Self::Absent => None,
+            Self::Absent => None,
         }
     }
 }
@@ -51,8 +49,7 @@ impl KeyStore {
 
     async fn ask(&self, member: Member) -> (Member, PeerState) {
         let state = match program_report_of(&self.replica, &member).await {
-            Ok(Some(report)) => Report::decode(&report[..]).map_or(PeerState::Absent, PeerState::Reported),
-            Ok(None) => PeerState::OldRelease,
+            Ok(report) => Report::decode(&report[..]).map_or(PeerState::Absent, PeerState::Reported),
             Err(_) => PeerState::Absent,
         };
         (member, state)

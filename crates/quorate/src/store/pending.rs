@@ -9,7 +9,7 @@ use quorate_state::Row;
 use quorate_types::Revision;
 
 /// The revision of a row that is not in the snapshot.
-pub(super) const UNCOMMITTED: Revision = Revision(0);
+const UNCOMMITTED: Revision = Revision(0);
 
 /// By stored key. `None` deletes.
 pub(crate) type Writes = BTreeMap<Vec<u8>, Option<Arc<Row>>>;

@@ -1,15 +1,12 @@
 //! Converts a [`Transaction`] to the command that checks its reads and applies its writes.
 
-use bytes::Bytes;
 use quorate_coordinator::{PoolChange, PoolCommand};
-use quorate_kv::{KvCompare, KvOperand, KvRelation, KvTxn};
 use quorate_machine::{CheckedTxn, Command, RangeRead};
-use quorate_state::feature::CHECKED_TXNS;
 
 use super::error::StoreError;
-use super::pending::{KeyRange, PendingState, UNCOMMITTED, Writes, key_after};
+use super::pending::{KeyRange, PendingState, Writes};
 use super::transaction::{Changes, Transaction};
-use super::txn::{OPERATIONS_MAX, as_root, check_key, write_op};
+use super::txn::{as_root, check_key, write_op};
 
 /// Roughly what a row takes beside its key and value, so that many small rows do not pass for less than a large one.
 const ROW_OVERHEAD_BYTES: usize = 64;
@@ -53,22 +50,11 @@ impl Proposal {
         let ops = writes
             .iter()
             .map(|(key, row)| write_op(key.clone().into(), row.as_ref().map(|row| row.value.clone())));
-        // An etcd transaction cannot change pools, so a cluster at a lower level rejects a command with items.
-        let command = as_root(
-            if before.snapshot.feature_level() >= CHECKED_TXNS || !items.is_empty() {
-                Command::CheckedTxn(CheckedTxn {
-                    reads: reads.iter().map(|keys| range_read(before, keys)).collect(),
-                    writes: ops.collect(),
-                    items,
-                })
-            } else {
-                Command::from(KvTxn {
-                    compares: compares(before, &reads)?,
-                    success: ops.collect(),
-                    failure: Vec::new(),
-                })
-            },
-        );
+        let command = as_root(Command::CheckedTxn(CheckedTxn {
+            reads: reads.iter().map(|keys| range_read(before, keys)).collect(),
+            writes: ops.collect(),
+            items,
+        }));
         Ok(Self {
             bytes: command.encode(0, None).len(),
             command,
@@ -96,40 +82,6 @@ fn range_read(before: &PendingState, keys: &KeyRange) -> RangeRead {
         &keys.end,
         before.rows(keys).map(|(key, row)| (key, &row.value[..])),
     )
-}
-
-/// The same check for a cluster that is being upgraded: each row is unchanged, and each gap between rows is empty.
-fn compares(before: &PendingState, reads: &[KeyRange]) -> Result<Vec<KvCompare>, StoreError> {
-    let equal = |key: &[u8], range_end: &[u8], operand| KvCompare {
-        key: Bytes::copy_from_slice(key),
-        range_end: Bytes::copy_from_slice(range_end),
-        relation: KvRelation::Equal,
-        operand,
-    };
-    let empty = |start: &[u8], end: &[u8]| {
-        let range_end = if end == key_after(start) { &[] } else { end };
-        (start < end).then(|| equal(start, range_end, KvOperand::Mod(0)))
-    };
-    let (mut compares, mut rows) = (Vec::new(), 0);
-    for keys in reads {
-        let mut gap = keys.start.clone();
-        for (key, row) in before.rows(keys) {
-            rows += 1;
-            if rows > OPERATIONS_MAX {
-                return Err(StoreError::Unavailable(format!(
-                    "a transaction that reads more than {OPERATIONS_MAX} rows needs feature level {CHECKED_TXNS}; upgrade every replica"
-                )));
-            }
-            compares.extend(empty(&gap, key));
-            compares.push(match row.mod_revision {
-                UNCOMMITTED => equal(key, &[], KvOperand::Value(row.value.clone())),
-                revision => equal(key, &[], KvOperand::Mod(revision.0.cast_signed())),
-            });
-            gap = key_after(key);
-        }
-        compares.extend(empty(&gap, &keys.end));
-    }
-    Ok(compares)
 }
 
 /// What the writes of a transaction do to the rows before it.
@@ -201,15 +153,15 @@ fn growth(before: &PendingState, changes: &Changes) -> Growth {
 #[cfg(test)]
 mod tests {
     use quorate_machine::Machine;
+    use quorate_state::feature::FEATURE_LEVEL_MAX;
     use quorate_types::Index;
 
     use super::*;
     use crate::store::swap::{Swap, swap_command};
     use crate::store::table::Table;
-    use crate::store::txn::check_applied;
+    use crate::store::txn::{OPERATIONS_MAX, check_applied};
 
     const ROWS: Table<u64> = Table::new("rows");
-    const LEVELS: [u32; 2] = [CHECKED_TXNS - 1, CHECKED_TXNS];
 
     fn apply(machine: &mut Machine, command: &Command) -> Result<(), StoreError> {
         let index = Index(machine.image().applied_index().unwrap().0 + 1);
@@ -217,8 +169,8 @@ mod tests {
     }
 
     /// Has the rows b, d and f.
-    fn start(level: u32) -> (Machine, PendingState) {
-        let mut machine = Machine::genesis();
+    fn start() -> (Machine, PendingState) {
+        let (mut machine, level) = (Machine::genesis(), FEATURE_LEVEL_MAX);
         machine
             .apply(Index(0), &Command::RaiseFeatureLevel { level }.encode(1, None))
             .unwrap();
@@ -247,17 +199,13 @@ mod tests {
         (|tx| _ = tx.prefix(ROWS, "e").count(), "e"),
     ];
 
-    /// Calls `check` for each level and read, with each put or delete, and whether the read depends on it.
-    fn for_each_case(check: impl Fn(u32, fn(&mut Transaction<'_>), &dyn Fn(&mut Transaction<'_>), bool)) {
-        for (level, (read, keys)) in LEVELS
-            .into_iter()
-            .flat_map(|level| READS.map(|read| (level, read)))
-        {
+    /// Calls `check` for each read, with each put or delete, and whether the read depends on it.
+    fn for_each_case(check: impl Fn(fn(&mut Transaction<'_>), &dyn Fn(&mut Transaction<'_>), bool)) {
+        for (read, keys) in READS {
             for key in ["a", "b", "c", "d", "e", "f", "g"] {
-                println!("level {level}, a read of {keys:?}, a write of {key}");
-                check(level, read, &|tx| tx.put(ROWS, key, &2), keys.contains(key));
+                println!("a read of {keys:?}, a write of {key}");
+                check(read, &|tx| tx.put(ROWS, key, &2), keys.contains(key));
                 check(
-                    level,
                     read,
                     &|tx| tx.delete(ROWS, key),
                     keys.contains(key) && "bdf".contains(key),
@@ -268,8 +216,8 @@ mod tests {
 
     #[test]
     fn a_write_conflicts_exactly_with_the_reads_that_cover_it() {
-        for_each_case(|level, read, write, depends| {
-            let (mut machine, before) = start(level);
+        for_each_case(|read, write, depends| {
+            let (mut machine, before) = start();
             apply(&mut machine, &propose(&before, write).command).unwrap();
             let result = apply(&mut machine, &propose(&before, read).command);
             assert_eq!(result.err(), depends.then_some(StoreError::Conflict));
@@ -278,8 +226,8 @@ mod tests {
 
     #[test]
     fn a_read_of_a_pending_write_holds_only_after_that_write() {
-        for_each_case(|level, read, write, depends| {
-            let (mut machine, mut before) = start(level);
+        for_each_case(|read, write, depends| {
+            let (mut machine, mut before) = start();
             let first = propose(&before, write);
             before.writes = first.writes;
             let second = propose(&before, read).command;
@@ -294,12 +242,10 @@ mod tests {
 
     #[test]
     fn repeated_and_overlapping_reads_cost_as_much_as_one() {
-        for level in LEVELS {
-            let (_, before) = start(level);
-            let once = propose(&before, |tx| _ = tx.range(ROWS, ..).count());
-            let often = propose(&before, |tx| READS.iter().for_each(|(read, _)| read(tx)));
-            assert_eq!(often.command, once.command);
-        }
+        let (_, before) = start();
+        let once = propose(&before, |tx| _ = tx.range(ROWS, ..).count());
+        let often = propose(&before, |tx| READS.iter().for_each(|(read, _)| read(tx)));
+        assert_eq!(often.command, once.command);
     }
 
     #[test]
@@ -311,7 +257,7 @@ mod tests {
             |tx, key| tx.delete(ROWS, key),
             |tx, key| tx.delete_item("pool", key),
         ];
-        let (_, before) = start(CHECKED_TXNS);
+        let (_, before) = start();
         for step in steps {
             let mut tx = Transaction::new(&before, 0..0);
             (0..OPERATIONS_MAX).for_each(|key| step(&mut tx, &format!("{key:05}")));
@@ -326,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_removal_counts_by_what_it_leaves() {
-        let (_, before) = start(CHECKED_TXNS);
+        let (_, before) = start();
         for (deleted, written, want) in [
             ("b d", "event", Growth::Nothing),
             ("b", "d", Growth::Nothing),
@@ -341,17 +287,5 @@ mod tests {
             });
             assert_eq!(proposal.growth, want, "delete {deleted}, put {written}");
         }
-    }
-
-    #[test]
-    fn a_lower_level_rejects_a_transaction_with_items_as_a_whole() {
-        let (mut machine, before) = start(CHECKED_TXNS - 1);
-        let proposal = propose(&before, |tx| {
-            tx.delete(ROWS, "b");
-            tx.put_item("pool", "b", b"", 1);
-        });
-        let result = apply(&mut machine, &proposal.command);
-        assert!(matches!(result, Err(StoreError::Unavailable(why)) if why.contains("feature level 13")));
-        assert_eq!(machine.image().kv_key_count(), 3);
     }
 }

@@ -6,7 +6,6 @@ use std::io::{self, Read};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use quorate_state::feature::FEATURE_LEVEL_FIRST;
 use quorate_types::MemberName;
 use tokio::time::{Instant, sleep};
 
@@ -39,12 +38,6 @@ fn hash_executable() -> io::Result<u64> {
 /// Ignores the quota, because each member has only one small record.
 pub(crate) async fn record(store: KeyStore, member: MemberName) {
     let build = store.health.state.borrow().build.clone().into_bytes();
-    while !store
-        .read_local()
-        .is_ok_and(|snapshot| snapshot.0.feature_level() > FEATURE_LEVEL_FIRST)
-    {
-        sleep(RETRY_INTERVAL).await;
-    }
     loop {
         let is_recorded = match write_record(&store, &member, &build).await {
             Ok(Ok(())) => true,

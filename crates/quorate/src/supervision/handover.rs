@@ -155,8 +155,6 @@ fn successor<'a>(
                 && search.started.elapsed() < TASK_RETRY_AFTER;
             report.can_lead && report.revision >= search.revision && !has_failed_too
         }
-        // It would run leader code on rows that it does not understand.
-        PeerState::OldRelease => !matches!(search.kind, Kind::DataVersion | Kind::UndecodableRow),
         PeerState::Absent => false,
     };
     peers

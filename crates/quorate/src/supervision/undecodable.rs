@@ -83,7 +83,7 @@ impl OtherBuilds {
                     }
                     Some(report.build)
                 }
-                PeerState::Reported(_) | PeerState::OldRelease => None,
+                PeerState::Reported(_) => None,
                 PeerState::Absent => other_build(&member),
             };
             members.extend(build.map(|build| (member, build)));

@@ -13,8 +13,8 @@ pub struct Leadership {
     pub leader: Option<Leader>,
     /// Whether this replica is the leader.
     pub is_me: bool,
-    /// Whether this replica is the leader and has applied the first entry of its term, so that it can serve
-    /// requests.
+    /// Whether this replica is the leader and can serve requests: it has applied the first entry of its term,
+    /// and has raised the feature level of a new cluster or of old data.
     pub serving: bool,
 }
 

@@ -33,7 +33,15 @@ impl Consensus {
     ) -> BoxStream<'static, Result<wire::AppendResponse, Status>> {
         let connection = self.peer_table.track_connection(caller.boot);
         let requests = self.while_logs_agree(caller.from, requests);
-        let requests = decode_appends(requests, Arc::clone(&self.observations), caller.boot, connection);
+        // The stream may be older than the refusal.
+        let refused = Arc::clone(&self.peer_table.refused);
+        let requests = requests.take_while(move |_| std::future::ready(refused.check(caller.from).is_ok()));
+        let requests = decode_appends(
+            requests.boxed(),
+            Arc::clone(&self.observations),
+            caller.boot,
+            connection,
+        );
         let (raft, store) = (self.raft.clone(), Arc::clone(&self.store));
         let applied_state = self.applied_state.clone();
         // The first request shows whether the stream carries heartbeats or entries.
@@ -126,10 +134,9 @@ impl Consensus {
             leader_term,
             boot,
             last: report.last.map(convert::from_position),
-            is_suspicion: report.suspicion,
             stands_back: report.stands_back,
-            priority: report.priority,
-            valid_for: (report.valid_ms > 0).then(|| Duration::from_millis(report.valid_ms.into())),
+            priority: report.priority(),
+            valid_for: Duration::from_millis(report.valid_ms.into()),
         };
         if self.crash_reports.try_send(report).is_err() {
             tracing::warn!(

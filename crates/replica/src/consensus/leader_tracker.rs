@@ -3,7 +3,7 @@
 //! It never names a leader that is known to have crashed, nor one that has not been heard since this replica
 //! started: the vote on disk may be for a leader that died long ago. `serving` becomes true once this replica
 //! leads and has applied the first entry of its term, so that its state includes every write that earlier
-//! leaders acknowledged.
+//! leaders acknowledged, and once the cluster has reached the lowest feature level that is served.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use super::raft::types::{Membership, Vote, leader_term_of};
 use super::term::LeaderTerm;
 use crate::base::leadership::{ChangeReason, FailoverStep, Leader, LeaderChange, Leadership};
 use crate::base::metrics::Metrics;
+use crate::state::applied::AppliedState;
 
 pub(crate) struct LeadershipTask {
     pub(crate) me: NodeId,
@@ -35,6 +36,7 @@ pub(crate) struct LeadershipTask {
     pub(crate) metrics: Arc<Metrics>,
     /// The newest leader term whose first entry this replica has applied.
     pub(crate) applied_term: watch::Receiver<Option<LeaderTerm>>,
+    pub(crate) applied_state: AppliedState,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) members: watch::Sender<Vec<Member>>,
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
@@ -46,6 +48,7 @@ impl LeadershipTask {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut raft = self.raft.server_metrics();
         let mut observations = self.observations.subscribe();
+        let mut feature_level = self.applied_state.subscribe_feature_level();
         let mut leaderless_since = Some(Instant::now());
         let mut known: Option<LeaderTerm> = None;
         let mut voters = Vec::new();
@@ -122,6 +125,7 @@ impl LeadershipTask {
             let should_stop = tokio::select! {
                 changed = raft.changed() => changed.is_err(),
                 changed = self.applied_term.changed() => changed.is_err(),
+                changed = feature_level.changed() => changed.is_err(),
                 changed = self.isolated.changed() => changed.is_err(),
                 () = observations.changed() => false,
                 () = stop.cancelled() => true,
@@ -142,7 +146,7 @@ impl LeadershipTask {
                     client_address: member.client_address.clone(),
                 })
             });
-        let serving = is_me && *self.applied_term.borrow() == alive;
+        let serving = is_me && *self.applied_term.borrow() == alive && self.applied_state.can_serve();
         Leadership {
             term,
             is_me: is_me && leader.is_some(),

@@ -128,6 +128,7 @@ impl ConsensusSetup<'_> {
             members: self.members.subscribe(),
             disk_waits: disk_waits.clone(),
             quiet_periods: quiet_periods.clone(),
+            refused: Arc::clone(&self.peer_table.refused),
             log: log.clone(),
         };
         let raft = Raft::new(me, config, network, log, state).await;
@@ -236,6 +237,7 @@ impl ConsensusSetup<'_> {
             clock: Arc::clone(self.clock),
             metrics: Arc::clone(self.metrics),
             applied_term: consensus.applied_term.clone(),
+            applied_state: self.applied_state.clone(),
             forming: self.forming,
             leadership: self.leadership.clone(),
             members: self.members.clone(),

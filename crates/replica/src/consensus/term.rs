@@ -23,4 +23,6 @@ impl fmt::Display for LeaderTerm {
 pub(crate) struct LeaderTermChange {
     pub(crate) previous: LeaderTerm,
     pub(crate) next: LeaderTerm,
+    /// The term of the last command or snapshot before `next`. Leaders since then have committed no command.
+    pub(crate) last_write_term: Term,
 }

@@ -21,7 +21,6 @@ use crate::requests::read_index::barrier::ReadBarrier;
 use crate::requests::read_index::contact::ContactMonitorTask;
 use crate::requests::read_index::two_node::TwoNodeReadIndex;
 use crate::services::context::JobContext;
-use crate::services::feature_level::RestoredCounters;
 use crate::services::ids::IdAllocator;
 use crate::services::leader_priority::PriorityTask;
 use crate::services::leases::forward::LeaseForwarder;
@@ -58,15 +57,6 @@ pub(super) fn assemble(
             .clone()
             .run(consensus.clone(), leadership.clone(), stop()),
     );
-    let (proposer, proposer_task) = Proposer::new(
-        consensus.clone(),
-        leadership.clone(),
-        applied_state.feature_level_agreed(), // True once a new cluster has agreed on its version.
-        log_clock,
-        Arc::clone(&shared.metrics),
-        Arc::clone(&shared.memory),
-    );
-    tasks.spawn(proposer_task.run(stop()));
     // Serves a ReadIndex without a heartbeat round if the leader and the calling follower are a majority.
     let two_node = TwoNodeReadIndex::new(consensus.clone(), Arc::clone(&shared.store));
     let (read_index, read_index_task) = ReadBarrier::new(
@@ -76,6 +66,16 @@ pub(super) fn assemble(
         leadership.clone(),
     );
     tasks.spawn(read_index_task.run(stop()));
+    let (proposer, proposer_task) = Proposer::new(
+        consensus.clone(),
+        leadership.clone(),
+        applied_state.clone(),
+        read_index.clone(),
+        log_clock,
+        Arc::clone(&shared.metrics),
+        Arc::clone(&shared.memory),
+    );
+    tasks.spawn(proposer_task.run(stop()));
     let (forwarder, forward_tasks) = Forwarder::new(forward::Dependencies {
         me,
         applied_state: applied_state.clone(),
@@ -156,22 +156,12 @@ pub(super) fn assemble(
         leadership.clone(),
     );
     tasks.spawn(leases_task.run(stop()));
-    let restored = RestoredCounters {
-        store: Arc::clone(&shared.store),
-        state: applied_state.clone(),
-        peer_table: Arc::clone(&shared.peer_table),
-        members: members.clone(),
-        leadership: leadership.clone(),
-        last_term_change: consensus.last_term_change.clone(),
-        ids_jump: Arc::default(),
-    };
     let sessions = Sessions {
         proposer: proposer.clone(),
         barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         lessor: Arc::clone(&lessor),
         grace: shared.config.session_grace,
-        restored: restored.clone(),
     };
     let timestamps = TimestampService {
         barrier: read_index.clone(),
@@ -184,7 +174,6 @@ pub(super) fn assemble(
         cluster: identity.cluster,
         started: Instant::now(),
         proposer: proposer.clone(),
-        barrier: read_index.clone(),
         applied_state: applied_state.clone(),
         holder_changes: watch::Sender::default(),
     };
@@ -240,7 +229,6 @@ pub(super) fn assemble(
         lease_forwarder,
         timestamps,
         ids,
-        restored,
         roles,
         member_manager,
         member_changes,

@@ -11,7 +11,6 @@ use crate::requests::forward::Forwarder;
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::requests::read_index::two_node::TwoNodeReadIndex;
-use crate::services::feature_level::RestoredCounters;
 use crate::services::ids::IdAllocator;
 use crate::services::leases::forward::LeaseForwarder;
 use crate::services::leases::kv::KvLeaseService;
@@ -46,7 +45,6 @@ pub(crate) struct Components {
     pub(crate) lease_forwarder: LeaseForwarder,
     pub(crate) timestamps: TimestampService,
     pub(crate) ids: IdAllocator,
-    pub(crate) restored: RestoredCounters,
     pub(crate) roles: RoleElections,
     pub(crate) member_manager: MemberManager,
     pub(crate) member_changes: MemberChangeForwarder,

@@ -95,10 +95,7 @@ impl Replica {
         request: Option<RequestId>,
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
-        let Components {
-            proposer, restored, ..
-        } = &**self.started_components(deadline).await?;
-        restored.wait_for_ids(deadline).await?;
+        let proposer = &self.started_components(deadline).await?.proposer;
         let entry = command.encode(proposer.now_ms(), request);
         // The log accepts larger entries, but only for etcd requests under a raised `max_request_bytes`.
         if entry.len() > COMMAND_BYTES_MAX {
@@ -377,7 +374,6 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Result<u64, Rejection>, Unavailable> {
         let components = self.started_components(deadline).await?;
-        components.restored.wait_for_ids(deadline).await?;
         components.ids.take(count, deadline).await
     }
 

@@ -19,8 +19,6 @@ const RESPONSE_TIMEOUT: Duration = REPORT_TIMEOUT.saturating_mul(2);
 /// Why a peer sent no report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReportError {
-    /// The peer runs version 0.1.0, which has no reports.
-    Unsupported,
     /// The peer runs, but did not produce the report in time.
     Busy,
     /// The peer did not respond, or rejected the call, for this reason.
@@ -48,7 +46,6 @@ impl Replica {
             match response.map_err(|_| unreachable("the request timed out"))? {
                 Ok(response) => Ok(response.into_inner().report.to_vec()),
                 Err(status) => Err(match status.code() {
-                    Code::Unimplemented => ReportError::Unsupported,
                     Code::ResourceExhausted => ReportError::Busy,
                     // tonic attaches a source to its own errors, whose messages say little.
                     _ if std::error::Error::source(&status).is_some() => unreachable("the connection failed"),

@@ -22,6 +22,7 @@ use crate::base::config::NetworkAndClock;
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::ConsensusSetup;
 use crate::consensus::liveness::ProcessIdentity;
+use crate::consensus::liveness::release::Release;
 use crate::consensus::membership::copy_check::DataDirCopyCheck;
 use crate::recover::applied_members;
 use crate::state::applied::AppliedState;
@@ -96,6 +97,7 @@ impl StartupTask {
             node: plan.identity.node,
             boot: self.boot,
             feature_level_max: FEATURE_LEVEL_MAX,
+            release: Some(Release::CURRENT),
         };
         let (bootstrap, network) = (Arc::clone(&self.inner.bootstrap), Arc::clone(&self.host.network));
         let (faults, stop) = (

@@ -69,7 +69,12 @@ impl Replica {
         until_queued: Option<Box<dyn Send>>,
     ) -> Result<Option<ProposalResult>, Unavailable> {
         let components = self.components()?;
-        components.restored.wait_for_ids(deadline).await?;
+        if !components.applied_state.can_serve() {
+            return Err(Unavailable::not_leader(&components.leadership.borrow()));
+        }
+        if let Some(refusal) = components.proposer.check_feature_level(command, deadline).await? {
+            return Ok(Some(refusal));
+        }
         if !frees_space {
             components.proposer.check_alarms(command, None)?;
         }

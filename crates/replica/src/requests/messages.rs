@@ -174,7 +174,7 @@ pub(crate) fn encode_unavailable(unavailable: &Unavailable) -> wire::Unavailable
     };
     wire::Unavailable {
         why: Some(why),
-        out_of_memory: unavailable.is_out_of_memory() || unavailable.is_out_of_disk_space(),
+        out_of_memory: unavailable.is_out_of_memory(),
         out_of_disk_space: unavailable.is_out_of_disk_space(),
     }
 }

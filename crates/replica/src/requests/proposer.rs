@@ -1,8 +1,8 @@
 //! Appends commands to the log in the order in which they arrived, and returns their outcomes.
 //!
 //! Proposals go to Raft in batches ([`super::batcher`]). They are delayed, at most until their deadline,
-//! during an election, while a new leader waits for its first acknowledgement, and while a new cluster agrees
-//! on its feature level (the commands that all members support). A batch is submitted only after Raft has
+//! during an election, while a new leader waits for its first acknowledgement, and while the feature level
+//! (the commands that all members support) is too low to serve. A batch is submitted only after Raft has
 //! appended the one before it, so a delayed proposal is never overtaken.
 //!
 //! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same
@@ -15,7 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorate_machine::{Command, RequestId};
+use quorate_machine::{Command, Rejection, RequestId, StateImage};
+use quorate_state::feature::FEATURE_LEVEL_MIN;
+use quorate_types::Index;
 use quorate_types::limits::PROPOSALS_IN_FLIGHT_MAX;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -24,11 +26,13 @@ use tokio_util::sync::CancellationToken;
 use super::admission::AdmissionControl;
 use super::batcher::{self, BatchReceiver, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
 use super::clock::ReplicaClock;
+use super::read_index::barrier::ReadBarrier;
 use crate::base::leadership::Leadership;
 use crate::base::metrics::Metrics;
 use crate::base::proposal_result::ProposalResult;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::{Consensus, EntryResult, EntryResults, QuorumAck, SubmitOutcome};
+use crate::state::applied::AppliedState;
 use crate::state::disk_space::DiskGauge;
 use crate::state::memory::gauge::MemoryGauge;
 
@@ -41,6 +45,8 @@ pub(crate) struct Proposer {
     queue: batcher::BatchQueue<QueuedProposal>,
     /// See [`Self::ahead_of_clients`].
     bypass_queue: batcher::BatchQueue<QueuedProposal>,
+    applied_state: AppliedState,
+    barrier: ReadBarrier,
     memory: Arc<MemoryGauge>,
     disk: Arc<DiskGauge>,
     pub(crate) admission: AdmissionControl,
@@ -67,7 +73,8 @@ impl Proposer {
     pub(crate) fn new(
         consensus: Consensus,
         leadership: watch::Receiver<Leadership>,
-        level_agreed: watch::Receiver<bool>,
+        applied_state: AppliedState,
+        barrier: ReadBarrier,
         clock: ReplicaClock,
         metrics: Arc<Metrics>,
         memory: Arc<MemoryGauge>,
@@ -77,6 +84,8 @@ impl Proposer {
         let proposer = Self {
             queue,
             bypass_queue,
+            applied_state: applied_state.clone(),
+            barrier,
             admission: AdmissionControl::new(OVERLOADED),
             memory,
             disk: Arc::clone(&consensus.disk),
@@ -89,14 +98,14 @@ impl Proposer {
             ProposerTask {
                 consensus,
                 leadership,
-                level_agreed,
+                applied_state,
                 queue: receiver,
                 bypass_queue: bypass_receiver,
             },
         )
     }
 
-    /// Returns a proposer that waits neither behind the queued proposals nor for a new cluster's feature level.
+    /// Returns a proposer that waits neither behind the queued proposals nor for the feature level.
     pub(crate) fn ahead_of_clients(&self) -> Self {
         Self {
             queue: self.bypass_queue.clone(),
@@ -130,12 +139,32 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<ProposalResult, Unavailable> {
         let started = Instant::now();
-        let decided = match self.check_alarms(command, request) {
-            Ok(()) => self.enqueue(entry, deadline).await,
-            Err(error) => Err(error),
+        let deciding = async {
+            self.check_alarms(command, request)?;
+            match self.check_feature_level(command, deadline).await? {
+                Some(refusal) => Ok(refusal),
+                None => self.enqueue(entry, deadline).await,
+            }
         };
+        let decided = deciding.await;
         self.metrics.record_proposal(started.elapsed(), &decided);
         decided
+    }
+
+    /// Returns the result of a command that must stay out of the log, because a member of the previous release
+    /// would stop at it.
+    pub(crate) async fn check_feature_level(
+        &self,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Option<ProposalResult>, Unavailable> {
+        let needs = command.feature_level();
+        if needs <= FEATURE_LEVEL_MIN || needs <= self.applied_state.feature_level() {
+            return Ok(None);
+        }
+        // The local state may lag. Boxed, to keep the future of every write small.
+        let index = Box::pin(self.barrier.wait(deadline)).await?.index;
+        Ok(refusal(needs, &self.applied_state.image_with(index), index))
     }
 
     /// During the memory alarm or the disk alarm, rejects a command that grows the state, unless it is a retry whose
@@ -187,11 +216,20 @@ impl Proposer {
     }
 }
 
+/// The result that the state machine would give to a command of level `needs`, if that is above its level.
+fn refusal(needs: u32, image: &StateImage, index: Index) -> Option<ProposalResult> {
+    let has = image.feature_level();
+    (needs > has).then(|| ProposalResult {
+        outcome: Err(Rejection::FeatureLevel { needs, has }),
+        revision: image.revision(),
+        index,
+    })
+}
+
 pub(crate) struct ProposerTask {
     consensus: Consensus,
     leadership: watch::Receiver<Leadership>,
-    /// False until the members of a new cluster have agreed on a feature level.
-    level_agreed: watch::Receiver<bool>,
+    applied_state: AppliedState,
     queue: BatchReceiver<QueuedProposal>,
     bypass_queue: BatchReceiver<QueuedProposal>,
 }
@@ -200,17 +238,27 @@ impl ProposerTask {
     /// Proposes until `stop`. Proposals that are still waiting then get no outcome.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batches = FuturesUnordered::new();
+        let mut feature_level = self.applied_state.subscribe_feature_level();
         loop {
             // A deposed leader's batches may stay undecided for long. They must not keep later callers from
             // being redirected.
             let has_capacity =
                 batches.len() < WRITE_BATCHES_IN_FLIGHT_MAX || !self.leadership.borrow().serving;
-            let awaits_feature_level = self.awaits_feature_level();
+            // A held proposal can be redirected, but never submitted: this replica may lead by then.
+            let is_held = !self.applied_state.can_serve();
+            let redirect = is_held.then(|| self.redirect()).flatten();
+            let takes_proposals = has_capacity && (!is_held || redirect.is_some());
             let batch = tokio::select! {
-                batch = self.queue.next(), if has_capacity && !awaits_feature_level => batch,
+                batch = self.queue.next(), if takes_proposals => match &redirect {
+                    None => batch,
+                    Some(redirect) => {
+                        fail(batch, redirect);
+                        continue;
+                    }
+                },
                 batch = self.bypass_queue.next(), if has_capacity => batch,
-                Ok(()) = self.level_agreed.changed(), if awaits_feature_level => continue,
-                Ok(()) = self.leadership.changed(), if awaits_feature_level || !has_capacity => continue,
+                Ok(()) = feature_level.changed(), if is_held => continue,
+                Ok(()) = self.leadership.changed(), if is_held || !has_capacity => continue,
                 Some(()) = batches.next() => continue,
                 () = stop.cancelled() => return,
             };
@@ -230,13 +278,6 @@ impl ProposerTask {
         }
     }
 
-    /// Whether proposals must wait for a new cluster's feature level. If another replica leads, they are
-    /// redirected instead.
-    fn awaits_feature_level(&self) -> bool {
-        let leadership = self.leadership.borrow();
-        !*self.level_agreed.borrow() && (leadership.is_me || leadership.leader.is_none())
-    }
-
     /// Submits `batch` until Raft appends it. Proposals that arrive meanwhile join its end. Returns `None` if
     /// all of them have failed.
     async fn append(
@@ -253,9 +294,7 @@ impl ProposerTask {
                 SubmitOutcome::Stopped => Some(Unavailable::Stopped),
             };
             if let Some(failure) = failure {
-                for queued in batch {
-                    queued.respond(Err(failure.clone()));
-                }
+                fail(batch, &failure);
                 return None;
             }
             let is_new_leader = {
@@ -268,7 +307,7 @@ impl ProposerTask {
                 () = sleep_until(deadline) => {}
             }
             acknowledged = self.consensus.quorum_ack();
-            if !self.awaits_feature_level() {
+            if self.applied_state.can_serve() {
                 self.queue.drain_into(&mut batch);
             }
             let now = Instant::now();
@@ -288,6 +327,12 @@ impl ProposerTask {
     }
 }
 
+fn fail(batch: Vec<QueuedProposal>, why: &Unavailable) {
+    for queued in batch {
+        queued.respond(Err(why.clone()));
+    }
+}
+
 /// Responds to the proposals of an appended batch as their results arrive.
 async fn respond(batch: Vec<QueuedProposal>, mut results: EntryResults) {
     let mut waiting = batch.into_iter();
@@ -301,5 +346,29 @@ async fn respond(batch: Vec<QueuedProposal>, mut results: EntryResults) {
     // The results end early when Raft stops.
     for queued in waiting {
         queued.respond(Err(Unavailable::OutcomeUnknown));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_machine::Machine;
+    use quorate_state::feature::FEATURE_LEVEL_MAX;
+
+    use super::*;
+
+    #[test]
+    fn a_command_of_the_highest_level_is_refused_until_the_cluster_has_it() {
+        let (mut machine, needs) = (Machine::genesis(), FEATURE_LEVEL_MAX);
+        let mut outcome_at = |index, level| {
+            let raise = Command::RaiseFeatureLevel { level }.encode(0, None);
+            machine.apply(index, &raise).expect("the next entry");
+            refusal(needs, &machine.image(), index).map(|result| result.outcome)
+        };
+        let has = FEATURE_LEVEL_MIN;
+        assert_eq!(
+            outcome_at(Index(0), has),
+            Some(Err(Rejection::FeatureLevel { needs, has }))
+        );
+        assert_eq!(outcome_at(Index(1), needs), None);
     }
 }

@@ -1,8 +1,8 @@
 //! The leader's services: leases, timestamps, ids, membership changes, planning and compaction.
 //!
-//! [`LeaderServices`] runs the background jobs of one term. Apart from reserving timestamps, no job starts
-//! before the term's first entry is applied, and all end before those of a later term start. A job acts only
-//! through proposals, so one that briefly outlives its term does no harm.
+//! [`LeaderServices`] runs the background jobs of one term. Apart from reserving timestamps and raising the
+//! feature level, no job starts before the leader serves, and all end before those of a later term start. A job
+//! acts only through proposals, so one that briefly outlives its term does no harm.
 
 pub(crate) mod client_eviction;
 pub(crate) mod compaction;
@@ -20,6 +20,7 @@ pub(crate) mod worker_probes;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use quorate_types::Term;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -52,6 +53,8 @@ impl LeaderServices {
             let (mut services, term_ended) = (JoinSet::new(), CancellationToken::new());
             let is_deposed = |leadership: &Leadership| !leadership.is_me || leadership.term != term;
             self.start_timestamps(term, &mut services, &term_ended);
+            let raising = feature_level::run(self.context.clone(), term);
+            services.spawn(term_ended.clone().run_until_cancelled_owned(raising).map(drop));
             let leader_term = async {
                 let is_serving_or_deposed =
                     |leadership: &Leadership| leadership.serving || is_deposed(leadership);
@@ -101,7 +104,6 @@ impl LeaderServices {
             term_ended.clone(),
         ));
         services.spawn(client_eviction::run(self.context.clone(), term_ended.clone()));
-        services.spawn(feature_level::run(self.context.clone(), term_ended.clone()));
         services.spawn(planning::run(self.context.clone(), term_ended.clone()));
     }
 

@@ -19,13 +19,12 @@ use quorate_coordinator::{
 use quorate_machine::{Command, Outcome};
 use quorate_types::ClusterId;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::requests::proposer::Proposer;
-use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 
 /// The interval between checks of the timers. An expiry is late by at most twice this.
@@ -38,7 +37,6 @@ pub struct RoleElections {
     pub(crate) cluster: ClusterId,
     pub(crate) started: Instant,
     pub(crate) proposer: Proposer,
-    pub(crate) barrier: ReadBarrier, // Waits for a ReadIndex round.
     pub(crate) applied_state: AppliedState,
     /// Counts the changes of role holders. Waiters watch it, so that mere heartbeats do not wake them.
     pub(crate) holder_changes: watch::Sender<u64>,
@@ -46,22 +44,8 @@ pub struct RoleElections {
 
 impl RoleElections {
     /// Proposes a role election command on the leader, after filling in a heartbeat's cluster id and uptime.
-    /// A rejection, for example because the cluster's feature level is too low, is returned as `Ok(Err(_))`.
+    /// A rejection is returned as `Ok(Err(_))`.
     pub async fn propose(&self, mut command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
-        // Check the feature level first: a replica of an older version would stop at an unknown command.
-        if self.applied_state.image().supports(&command).is_err() {
-            let mut level_agreed = self.applied_state.feature_level_agreed();
-            let is_agreed = timeout_at(deadline, level_agreed.wait_for(|level_agreed| *level_agreed))
-                .await
-                .is_ok();
-            if !is_agreed {
-                return Err(Unavailable::TimedOut);
-            }
-            self.barrier.wait(deadline).await?;
-            if let Err(rejection) = self.applied_state.image().supports(&command) {
-                return Ok(Err(rejection));
-            }
-        }
         if let Command::Coordinator(CoordinatorCommand::RoleHeartbeat(heartbeat)) = &mut command {
             heartbeat.cluster = Bytes::copy_from_slice(&self.cluster.to_bytes());
             heartbeat.wall_ms = self.proposer.clock.wall_ms();

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use quorate_machine::{DefragmentCursor, Machine, StateImage};
-use quorate_state::feature::FEATURE_LEVEL_FIRST;
+use quorate_state::feature::FEATURE_LEVEL_MIN;
 use quorate_types::{Index, LogTime, Position, Revision};
 use tokio::sync::{oneshot, watch};
 
@@ -36,8 +36,7 @@ pub(crate) struct AppliedState {
     revision: watch::Sender<Revision>,
     kv_leases: watch::Sender<Revision>,
     kv_revision: watch::Sender<Revision>,
-    /// True once the members have agreed on a feature level (the commands that all of them support).
-    level_agreed: watch::Sender<bool>,
+    feature_level: watch::Sender<u32>,
     index_waiters: Arc<Mutex<IndexWaiters>>,
     kv_space: Arc<QuotaGauge>,
     pub(crate) commit_demand: Arc<CommitDemand>,
@@ -120,6 +119,7 @@ impl AppliedState {
             revision: watch::Sender::new(image.revision()),
             kv_leases: watch::Sender::new(image.kv_lease_revision()),
             kv_revision: watch::Sender::new(image.kv_revision()),
+            feature_level: watch::Sender::new(image.feature_level()),
             applied: Arc::new(Shared {
                 machine: Mutex::new(machine),
                 cached_image: ArcSwapOption::empty(),
@@ -128,7 +128,6 @@ impl AppliedState {
                 kv_auth_is_on: AtomicBool::new(false),
                 term_starts: Mutex::default(),
             }),
-            level_agreed: watch::Sender::new(false),
             index_waiters: Arc::default(),
             kv_space: Arc::new(QuotaGauge::new(u64::MAX)),
             commit_demand: Arc::default(),
@@ -217,6 +216,9 @@ impl AppliedState {
         self.applied
             .log_time_ms
             .store(image.log_time().0, Ordering::Release);
+        let level = image.feature_level();
+        self.feature_level
+            .send_if_modified(|known| std::mem::replace(known, level) != level);
         // Store the index last, so that a reader that sees it also sees everything above.
         let entries = image.applied_index().map_or(0, |position| position.0 + 1);
         self.applied.entries.store(entries, Ordering::Release);
@@ -239,16 +241,17 @@ impl AppliedState {
 
     /// Wakes the watchers of each keyspace that has changed, and the waiters whose index is applied.
     pub(crate) fn notify_watchers(&self) {
-        let (position, level, revision, kv_revision, leases) = {
+        let (position, revision, kv_revision, leases) = {
             let machine = self.machine();
             let image = machine.image();
             let (revision, kv_revision) = (image.revision(), image.kv_revision());
-            let (position, level) = (image.applied_index(), image.feature_level());
-            (position, level, revision, kv_revision, image.kv_lease_revision())
+            (
+                image.applied_index(),
+                revision,
+                kv_revision,
+                image.kv_lease_revision(),
+            )
         };
-        if level > FEATURE_LEVEL_FIRST {
-            self.set_feature_level_agreed();
-        }
         if let Some(reached) = position {
             let mut index_waiters = self.index_waiters();
             let later = index_waiters.waiters.split_off(&(Index(reached.0 + 1), 0));
@@ -356,14 +359,18 @@ impl AppliedState {
         self.kv_space.space()
     }
 
-    /// Becomes true once the members of a new cluster have agreed on a feature level.
-    pub(crate) fn feature_level_agreed(&self) -> watch::Receiver<bool> {
-        self.level_agreed.subscribe()
+    /// The feature level of the published state, without the cost of an image.
+    pub(crate) fn feature_level(&self) -> u32 {
+        *self.feature_level.borrow()
     }
 
-    pub(crate) fn set_feature_level_agreed(&self) {
-        self.level_agreed
-            .send_if_modified(|level_agreed| !std::mem::replace(level_agreed, true));
+    /// Whether the feature level allows a leader to serve. Once true, it stays true.
+    pub(crate) fn can_serve(&self) -> bool {
+        self.feature_level() >= FEATURE_LEVEL_MIN
+    }
+
+    pub(crate) fn subscribe_feature_level(&self) -> watch::Receiver<u32> {
+        self.feature_level.subscribe()
     }
 
     /// Changes whenever an etcd lease is granted or ends.

@@ -175,8 +175,14 @@ impl TestCluster {
 
     /// Binds a listener that never responds at the replica's liveness (crash detection) address.
     pub(crate) fn fail_liveness_checks(&mut self, index: usize) {
-        let address = &self.listed[index].liveness_address;
-        self.silenced = Some((index, std::net::TcpListener::bind(address).unwrap()));
+        drop(self.take_over_liveness_address(index));
+    }
+
+    /// The caller responds at that address instead of the replica.
+    pub(crate) fn take_over_liveness_address(&mut self, index: usize) -> std::net::TcpListener {
+        let listener = std::net::TcpListener::bind(&self.listed[index].liveness_address).unwrap();
+        self.silenced = Some((index, listener.try_clone().unwrap()));
+        listener
     }
 
     pub(crate) async fn started(size: usize) -> Self {

@@ -25,6 +25,7 @@ mod log_time;
 mod members;
 mod memory;
 mod moved_hosts;
+mod old_releases;
 mod paused; // Helper: clusters on a paused clock.
 mod planning;
 mod pods; // Helper: a simulated Kubernetes StatefulSet.

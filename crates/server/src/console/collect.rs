@@ -49,7 +49,7 @@ impl ClusterReports {
             // A member that was added during this collection is skipped until the next one.
             let answer = match reports.get(&member.node_id)? {
                 Ok(report) => Ok(report.status.clone()),
-                Err(ReportError::Unsupported | ReportError::Busy) => Ok(assumed_status(&member, &topology)),
+                Err(ReportError::Busy) => Ok(assumed_status(&member, &topology)),
                 Err(ReportError::Unreachable(reason)) => Err(reason.clone()),
             };
             Some(MemberStatus { member, answer })

@@ -64,7 +64,6 @@ fn member(collected: &ClusterReports, replica: &MemberStatus, now_ms: u64) -> Va
     let node = replica.member.node_id;
     let contact = match collected.reports.get(&node) {
         Some(Ok(_)) => "reported",
-        Some(Err(ReportError::Unsupported)) => "old_release",
         Some(Err(ReportError::Busy)) => "busy",
         Some(Err(ReportError::Unreachable(_))) | None => "unreachable",
     };
@@ -185,17 +184,14 @@ mod tests {
     #[test]
     fn members_without_reports_keep_their_roles() {
         let document = document(|reports| {
-            reports.insert(2, Err(ReportError::Unsupported));
+            reports.insert(2, Err(ReportError::Busy));
             reports.insert(3, Err(ReportError::Busy));
         });
         assert_eq!(
             (&document["leader"], &document["working_voters"]),
             (&json!(2), &json!(3))
         );
-        assert_eq!(
-            column(&document, "contact"),
-            json!(["reported", "old_release", "busy"])
-        );
+        assert_eq!(column(&document, "contact"), json!(["reported", "busy", "busy"]));
         assert_eq!(
             column(&document, "role"),
             json!(["follower", "leader", "follower"])

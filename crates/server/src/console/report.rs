@@ -32,7 +32,7 @@ pub(super) struct Report {
     /// The ids of the displayed worker sessions that have no open stream. Only the leader reports them.
     #[prost(uint64, repeated, tag = "7")]
     pub(super) disconnected_sessions: Vec<u64>,
-    /// The state of the embedding program, opaque here. Absent up to release 0.4.0.
+    /// The state of the embedding program, opaque here.
     #[prost(bytes = "vec", optional, tag = "8")]
     pub(super) program: Option<Vec<u8>>,
     /// The socket address on which the replica serves its console. Empty if it serves none.
@@ -40,15 +40,15 @@ pub(super) struct Report {
     pub(super) console_listener: String,
 }
 
-/// Requests the state of the program that embeds `member`. Returns `None` if its release reports none.
-pub async fn program_report_of(replica: &Replica, member: &Member) -> Result<Option<Vec<u8>>, ReportError> {
+/// Requests the state of the program that embeds `member`.
+pub async fn program_report_of(replica: &Replica, member: &Member) -> Result<Vec<u8>, ReportError> {
     let report = Report::decode(&replica.report_of(member).await?[..]);
     let report = report.map_err(|error| ReportError::Unreachable(error.to_string()))?;
-    match report.program {
-        // The member has no state: it is starting or has stopped.
-        Some(program) if program.is_empty() => Err(ReportError::Busy),
-        program => Ok(program),
-    }
+    // A member without a state is starting or has stopped.
+    report
+        .program
+        .filter(|program| !program.is_empty())
+        .ok_or(ReportError::Busy)
 }
 
 pub(super) struct Reporter<'a> {

@@ -3,7 +3,6 @@
 use quorate_api::v1;
 use quorate_kv::{KvAlarm, KvAlarmKind};
 use quorate_machine::StateImage;
-use quorate_replica::ReportError;
 use serde_json::{Value, json};
 
 use super::collect::ClusterReports;
@@ -15,8 +14,6 @@ const QUOTA_WARNING_PERCENT: u64 = 80;
 const FAILOVERS_MAX: usize = 3;
 const FAILOVER_WINDOW_MINUTES: u64 = 30;
 
-/// The only Quorate version that cannot send a report.
-const VERSION_WITHOUT_REPORTS: &str = "0.1.0";
 const QUOTA_ADVICE: &str = "Delete keys and run `etcdctl compact`, set `auto_compaction_retention`, or raise \
                           `quota_backend_bytes`.";
 
@@ -299,12 +296,8 @@ fn add_self_reported(warnings: &mut Warnings, collected: &ClusterReports) {
 }
 
 fn check_versions(warnings: &mut Warnings, collected: &ClusterReports) {
-    let version = |report: &Result<Report, ReportError>| match report {
-        Ok(report) => Some(report.status.version.clone()),
-        Err(ReportError::Unsupported) => Some(VERSION_WITHOUT_REPORTS.to_owned()),
-        Err(_) => None,
-    };
-    let mut versions: Vec<String> = collected.reports.values().filter_map(version).collect();
+    let reports = collected.reports.values().flatten();
+    let mut versions: Vec<String> = reports.map(|report| report.status.version.clone()).collect();
     versions.sort();
     versions.dedup();
     if versions.len() > 1 {
@@ -325,6 +318,8 @@ fn capitalized(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::collect::example::{Reports, cluster_with, report_of};
+    use quorate_replica::ReportError;
+
     use super::*;
 
     fn lines(collected: &ClusterReports, alarms: &[KvAlarm]) -> Vec<String> {
@@ -422,7 +417,7 @@ mod tests {
                 &["Warning: On a, b: it is slow -> Fix it."],
             ),
             (
-                |reports| drop(reports.insert(2, Err(ReportError::Unsupported))),
+                |reports| reports.get_mut(&2).unwrap().as_mut().unwrap().status.version = "0.1.0".to_owned(),
                 &["Notice: The replicas run different versions: 0.1.0, 0.2.0"],
             ),
         ];

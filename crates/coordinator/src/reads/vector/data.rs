@@ -86,13 +86,11 @@ impl CoordinatorState {
         data::read::due_for_sealing(&self.metadata.rows, now)
     }
 
-    /// Whether [`DataCommand::AwaitPurge`](crate::DataCommand) has more to purge at once; `None` below its feature level.
-    pub fn is_purge_wait_over(&self) -> Option<bool> {
-        (self.feature_level() >= quorate_state::feature::PURGE_WAIT).then(|| {
-            PURGE_WAIT
-                .get(&self.metadata.rows, ())
-                .is_some_and(PurgeWait::is_over)
-        })
+    /// Whether [`DataCommand::AwaitPurge`](crate::DataCommand) has more to purge at once.
+    pub fn is_purge_wait_over(&self) -> bool {
+        PURGE_WAIT
+            .get(&self.metadata.rows, ())
+            .is_some_and(PurgeWait::is_over)
     }
 
     /// Whether a dropped segment or index is due for [`DataCommand::PurgeSegments`](crate::DataCommand) at `now`.

@@ -44,13 +44,11 @@ pub(crate) struct LeaderDownReport {
     pub(crate) boot: BootId,
     /// The reporter's last log position.
     pub(crate) last: Option<Position>,
-    /// The reporter only suspects the leader, because it is silent.
-    pub(crate) is_suspicion: bool,
     /// The reporter is degraded or late, so another one should campaign.
     pub(crate) stands_back: bool,
-    pub(crate) priority: Option<i32>,
-    /// Replicas at different sites can have different timeouts. Releases up to 0.6.0 do not send theirs.
-    pub(crate) valid_for: Option<Duration>,
+    pub(crate) priority: i32,
+    /// Replicas at different sites can have different timeouts.
+    pub(crate) valid_for: Duration,
 }
 
 /// The task that starts an election when a majority reports that the leader has failed.
@@ -122,9 +120,7 @@ impl CrashElection {
             last: received.last,
             stands_back: received.stands_back,
             priority: received.priority,
-            valid_for: received
-                .valid_for
-                .unwrap_or(self.valid_for(received.is_suspicion)),
+            valid_for: received.valid_for,
         };
         tally.record(now, report);
     }
@@ -187,7 +183,7 @@ impl CrashElection {
         let (voter_sets, members) = self.voters();
         let stands_back =
             self.health.is_degraded(self.me) || tally.is_own_report_late(now, leader_term, &voter_sets);
-        let priority = Some(self.health.own_candidacy().effective_priority());
+        let priority = self.health.own_candidacy().effective_priority();
         tally.record(
             now,
             Report {
@@ -210,7 +206,7 @@ impl CrashElection {
             last: last.map(convert::to_position),
             suspicion: !has_crashed,
             stands_back,
-            priority,
+            priority: Some(priority),
             valid_ms: u32::try_from(valid_for.as_millis()).unwrap_or(u32::MAX),
         };
         for member in members

@@ -31,8 +31,7 @@ pub(crate) struct Report {
     pub(crate) last: Option<Position>,
     /// The reporter is degraded or late.
     pub(crate) stands_back: bool,
-    /// `None` from a release that ranks without priorities.
-    pub(crate) priority: Option<i32>,
+    pub(crate) priority: i32,
     /// How long the report counts after it arrived.
     pub(crate) valid_for: Duration,
 }
@@ -182,15 +181,13 @@ fn rank<'a>(reports: &'a BTreeMap<NodeId, Report>, voter_sets: &[BTreeSet<NodeId
         .values()
         .filter(|report| voter_sets.iter().any(|set| set.contains(&report.from)))
         .collect();
-    // All voters must rank alike.
-    let uses_priorities = ranking.iter().all(|report| report.priority.is_some());
     ranking.sort_unstable_by_key(|report| {
         let is_needless = has_willing_majority && report.stands_back;
         (
             is_needless,
             Reverse(report.last),
             report.stands_back,
-            Reverse(report.priority.filter(|_| uses_priorities)),
+            Reverse(report.priority),
             Reverse(report.from),
         )
     });
@@ -233,7 +230,7 @@ mod tests {
             leader_term: TERM,
             last: at(index),
             stands_back: false,
-            priority: Some(0),
+            priority: 0,
             valid_for: VALID_FOR,
         }
     }
@@ -375,7 +372,7 @@ mod tests {
                     leader_term: *leader_term,
                     last: at(*last),
                     stands_back: false,
-                    priority: Some(0),
+                    priority: 0,
                     valid_for: VALID_FOR,
                 };
                 reports.record(Duration::from_millis(*ms), report);
@@ -450,13 +447,13 @@ mod tests {
     }
 
     #[test]
-    fn priority_decides_only_between_equal_logs_of_releases_that_have_it() {
-        for (index, priority, want) in [(5, Some(0), 1), (6, Some(0), 2), (5, None, 2)] {
+    fn priority_decides_only_between_equal_logs() {
+        for (index, priority, want) in [(5, 0, 1), (6, 0, 2), (5, 1, 2)] {
             let (mut reports, now) = (FailureReports::new(ME), Duration::ZERO);
             reports.record(
                 now,
                 Report {
-                    priority: Some(1),
+                    priority: 1,
                     ..report(1, 5)
                 },
             );

@@ -149,7 +149,6 @@ pub(crate) struct DelayReport {
     pub(crate) term: Term,
     pub(crate) wants_replacement: bool,
     pub(crate) tenure: Tenure,
-    /// Releases up to 0.6.0 send none.
     pub(crate) candidacy: Option<Candidacy>,
 }
 

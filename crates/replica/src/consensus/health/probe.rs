@@ -2,14 +2,13 @@
 
 use std::error::Error as _;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use super::delays::{REFUSED_WITHIN, SAMPLE_INTERVAL};
 use super::table::HealthTable;
@@ -22,8 +21,6 @@ use crate::consensus::transport::wire::peer_client::PeerClient;
 /// More than an ordinary packet, even if HTTP/2 writes the first kilobyte apart. With jumbo frames a probe passes
 /// alone, but not behind an entry that is stuck.
 static PADDING: [u8; 2_600] = [0; 2_600];
-/// The pause before a peer of an older release, which has no probes, is tried again.
-const OLD_RELEASE_PAUSE: Duration = Duration::from_secs(5);
 
 type ProbeStream = CallStream<wire::ProbeRequest, wire::DelayReport>;
 
@@ -45,22 +42,21 @@ impl Prober {
         loop {
             let sent = Instant::now();
             self.table.state().links.entry(node).or_default().probe_sent(sent);
-            let result = self.probe(&mut stream, Peer::bulk_client, &PADDING).await;
-            match &result {
+            match self.probe(&mut stream, Peer::bulk_client, &PADDING).await {
                 Ok(()) => {
                     let mut state = self.table.state();
                     let link = state.links.entry(node).or_default();
                     link.response_received(Instant::now(), sent.elapsed());
                 }
-                Err(status) if self.is_absent(status, sent) => _ = self.table.state().links.remove(&node),
+                Err(status) if self.is_absent(&status, sent) => _ = self.table.state().links.remove(&node),
                 // The wait continues with the next attempt.
                 Err(_) => {}
             }
-            pause_after(result).await;
+            sleep(SAMPLE_INTERVAL).await;
         }
     }
 
-    /// Whether a probe failed because the peer is down, starting or of an older release, and not because of the link.
+    /// Whether a probe failed because the peer is down or starting, and not because of the link.
     fn is_absent(&self, status: &Status, sent: Instant) -> bool {
         let is_peers_response = status.source().is_none();
         let is_running = self.peer_table.peer(self.node).connected_boot.is_some();
@@ -76,11 +72,10 @@ impl Prober {
                 let is_recent = |(_, asked_at): &(_, Instant)| asked_at.elapsed() < SAMPLE_INTERVAL * 2;
                 state.links.contains_key(&self.node) && !state.reports.get(&self.node).is_some_and(is_recent)
             };
-            let result = match is_overdue {
-                true => self.probe(&mut stream, Peer::priority_client, &[]).await,
-                false => Ok(()),
-            };
-            pause_after(result).await;
+            if is_overdue {
+                let _ = self.probe(&mut stream, Peer::priority_client, &[]).await;
+            }
+            sleep(SAMPLE_INTERVAL).await;
         }
     }
 
@@ -110,12 +105,5 @@ impl Prober {
         let members = self.members.borrow();
         let member = members.iter().find(|member| member.node == self.node)?;
         self.peers.get(member).ok()
-    }
-}
-
-async fn pause_after(result: Result<(), Status>) {
-    match result {
-        Err(status) if status.code() == Code::Unimplemented => sleep(OLD_RELEASE_PAUSE).await,
-        _ => sleep(SAMPLE_INTERVAL).await,
     }
 }

@@ -21,6 +21,7 @@ use super::evidence::{LinkEvent, ProcessChange};
 use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
 use super::outage_log::OutageLog;
 use super::peer_table::PeerTable;
+use super::release::Release;
 
 /// The probe interval for peers other than the leader. Their probes only measure the round trip.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -149,7 +150,7 @@ impl LivenessLink {
         let Ok(remote) = self.handshake(&mut stream, dial_timeout).await else {
             return false;
         };
-        if !self.is_peer(&remote) {
+        if !self.is_peer(&remote) || !self.admit(&remote) {
             return false;
         }
         tracing::info!(peer = %self.peer, %address, "reached the peer at an address that its host name does not resolve to");
@@ -207,8 +208,28 @@ impl LivenessLink {
             return false;
         }
         self.other_replica = None;
+        if !self.admit(&remote) {
+            return false;
+        }
         self.serve(stream, remote, address).await;
         true
+    }
+
+    /// Checks the peer's release. A refused peer counts as absent, which is no evidence of a crash.
+    fn admit(&mut self, remote: &ProcessIdentity) -> bool {
+        if !remote.is_too_old() {
+            self.peer_table.refused.remove(remote.node);
+            return true;
+        }
+        let previous = Release::PREVIOUS;
+        let why = format!(
+            "its release is older than {previous}; upgrade through {previous}, or stop the whole cluster to upgrade it"
+        );
+        if self.peer_table.refused.insert(remote.node, remote.boot) {
+            tracing::error!(peer = %self.peer, "refused a peer: {why}");
+        }
+        self.failures.push(why);
+        false
     }
 
     async fn serve(&mut self, stream: Stream, remote: ProcessIdentity, address: SocketAddr) {

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::evidence::{CrashEvidence, LinkEvent, ProcessChange};
 use crate::consensus::transport::moves::Moves;
 use crate::consensus::transport::peer_ips::PeerIps;
+use crate::consensus::transport::refused::RefusedPeers;
 use crate::consensus::transport::stored_indexes::StoredIndexes;
 use crate::consensus::transport::traffic::PeerTraffic;
 
@@ -30,6 +31,7 @@ pub(crate) struct PeerTable {
     /// The IP addresses at which the peers were last seen.
     pub(crate) peer_ips: Arc<PeerIps>,
     pub(crate) moves: Arc<Moves>,
+    pub(crate) refused: Arc<RefusedPeers>,
     /// The last committed index that each peer is known to have synced to disk.
     pub(crate) stored_indexes: Arc<StoredIndexes>,
     pub(crate) traffic: PeerTraffic,
@@ -78,6 +80,7 @@ impl PeerTable {
         Arc::new(Self {
             peer_ips: Arc::default(),
             moves: Arc::default(),
+            refused: Arc::default(),
             stored_indexes: Arc::default(),
             traffic: PeerTraffic::default(),
             state: Mutex::default(),

@@ -17,7 +17,7 @@ use quorate_store::{EntryKind, Store};
 use quorate_types::{Index, Member, NodeId, Position};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::consensus::transport::convert::{from_position, to_position};
@@ -204,18 +204,15 @@ impl LogComparison {
         peer: NodeId,
         response: Result<Response<wire::CompareLogResponse>, Status>,
     ) {
-        let is_confirmed = match response.map(Response::into_inner) {
-            Ok(response) => {
-                // Only the replica with the longer committed log can compare.
-                let theirs = response.latest.unwrap_or_default();
-                if response.differs || self.look_up(theirs).await == Lookup::Contradicted {
-                    return self.record_difference(peer);
-                }
-                response.committed
-            }
-            Err(status) => status.code() == Code::Unimplemented,
+        let Ok(response) = response.map(Response::into_inner) else {
+            return;
         };
-        if is_confirmed {
+        // Only the replica with the longer committed log can compare.
+        let theirs = response.latest.unwrap_or_default();
+        if response.differs || self.look_up(theirs).await == Lookup::Contradicted {
+            return self.record_difference(peer);
+        }
+        if response.committed {
             self.state().confirmed_by.insert(peer);
         }
     }

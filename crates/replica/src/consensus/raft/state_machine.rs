@@ -13,7 +13,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use quorate_machine::{DecodedEntry, RestoreError, Restorer, StateImage};
 use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
-use quorate_types::{Index, format_error_chain};
+use quorate_types::{Index, Term, format_error_chain};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -51,6 +51,7 @@ pub(crate) struct StateMachine {
     applied_term: watch::Sender<Option<LeaderTerm>>,
     /// The latest leader change in the applied log: the previous leader term and the next.
     last_term_change: watch::Sender<Option<LeaderTermChange>>,
+    last_write_term: Term,
     faults: Faults,
     log_growth: LogGrowth,
     /// Bytes of commands in the current log chunk. Each full chunk triggers a snapshot and a purge.
@@ -79,6 +80,7 @@ impl StateMachine {
             digests,
             applied_term,
             last_term_change: watch::Sender::default(),
+            last_write_term: Term(0),
             faults,
             log_growth: LogGrowth::default(),
             chunk_bytes: 0,
@@ -140,6 +142,7 @@ impl StateMachine {
                     decode()
                 };
                 let term = types::position(&entry.log_id).term;
+                self.last_write_term = term;
                 let applied = decoded.and_then(|entry| {
                     if entry.is_bulk() {
                         self.blocking_pace.count_call();
@@ -166,6 +169,7 @@ impl StateMachine {
                     .send_replace(self.applied.map(|last| LeaderTermChange {
                         previous: LeaderTerm::from_id(last.committed_leader_id()),
                         next: leader_term,
+                        last_write_term: self.last_write_term,
                     }));
                 self.applied_term.send_replace(Some(leader_term));
                 None
@@ -240,6 +244,7 @@ impl StateMachine {
         let restored = run_blocking(|| restorer.finish()).map_err(invalid)?;
         if let Some(last) = &meta.last_log_id {
             self.applied_state.record_term_start(types::position(last));
+            self.last_write_term = types::position(last).term;
         }
         self.applied_state.change_blocking(|machine| *machine = restored);
         self.applied = meta.last_log_id;

@@ -67,7 +67,7 @@ pub(crate) fn write_stored_index(index: Index, metadata: &mut MetadataMap) {
     metadata.insert(STORED, index.0.into());
 }
 
-/// Reads the receiver's stored index. Versions before 0.3.0 send none, which counts as 0.
+/// Reads the receiver's stored index. A call without one counts as 0.
 pub(crate) fn read_stored_index(metadata: &MetadataMap) -> Index {
     Index(optional_field(metadata, STORED).unwrap_or(0))
 }

@@ -32,6 +32,7 @@ use tonic::Status;
 use super::call_stream::CallStream;
 use super::commit_delay::CommitDelay;
 use super::peers::{Peer, Peers};
+use super::refused::RefusedPeers;
 use super::snapshot::OutgoingSnapshot;
 use super::{convert, wire};
 use crate::consensus::raft::log::RaftLog;
@@ -54,6 +55,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) disk_waits: DiskWaitTracker,
     pub(crate) quiet_periods: QuietPeriods,
+    pub(crate) refused: Arc<RefusedPeers>,
     pub(crate) log: RaftLog,
 }
 
@@ -153,6 +155,10 @@ impl RaftClient {
 
     /// The peer at its current address, which can be known before openraft replaces this client.
     fn peer(&self) -> Result<Arc<Peer>, Unreachable<TypeConfig>> {
+        self.network
+            .refused
+            .check(self.member.node)
+            .map_err(|status| Unreachable::new(&status))?;
         let members = self.network.members.borrow();
         let now = members.iter().find(|member| member.node == self.member.node);
         let peer = self.network.peers.get(now.unwrap_or(&self.member));
@@ -243,10 +249,11 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
             let requests = log_reads::read_ahead(requests).map(convert::to_append);
             let response = unless_aborted(&abort, peer.bulk_client().append(peer.request(requests))).await;
             let responses = response.map_err(unreachable)?.into_inner();
-            let quiet_periods = &self.network.quiet_periods;
+            let (quiet_periods, refused) = (&self.network.quiet_periods, &self.network.refused);
             let results = until_aborted(abort, responses).map(move |response| {
                 let _dropped_with_the_responses = &abandon;
-                let response = response.map_err(unreachable)?;
+                // The stream may be older than the refusal.
+                let response = refused.check(node).and(response).map_err(unreachable)?;
                 quiet_periods.record_response(node);
                 peer.set_commit_can_wait(response.commit_can_wait);
                 let mut result = convert::from_append_result(response).map_err(unreachable)?;

@@ -31,7 +31,6 @@ pub(crate) struct PeerIdentity {
     /// The log index of `members`; 0 for the initial members.
     pub(crate) members_index: u64,
     pub(crate) members_committed: bool,
-    /// Empty if the peer runs version 0.1.0.
     pub(crate) client_address: String,
     /// The clusters whose members the peer has heard from, if it belongs to no cluster itself.
     pub(crate) seen_clusters: Vec<ClusterId>,

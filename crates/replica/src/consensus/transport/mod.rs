@@ -13,6 +13,7 @@ pub(crate) mod lookups;
 pub(crate) mod moves;
 pub(crate) mod peer_ips;
 pub(crate) mod peers;
+pub(crate) mod refused;
 pub(crate) mod snapshot;
 pub(crate) mod stored_indexes;
 pub(crate) mod traffic;

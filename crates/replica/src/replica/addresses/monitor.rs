@@ -9,7 +9,6 @@ use quorate_types::Member;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 use super::advice::{is_loopback, update_command};
 use super::locator::{Located, Locator, Responder};
@@ -166,16 +165,7 @@ impl AddressMonitor {
             return false;
         };
         let mut client = peer.priority_client();
-        match timeout(
-            RESTART_CHECK_INTERVAL,
-            client.call_back(peer.request(wire::Blank {})),
-        )
-        .await
-        {
-            Ok(Ok(_)) => true,
-            // An older release cannot check, which is no reason for a warning.
-            Ok(Err(status)) => status.code() == Code::Unimplemented,
-            Err(_) => false,
-        }
+        let call = client.call_back(peer.request(wire::Blank {}));
+        matches!(timeout(RESTART_CHECK_INTERVAL, call).await, Ok(Ok(_)))
     }
 }

@@ -122,12 +122,6 @@ pub(super) fn decide(
             (node, member)
         })
         .collect();
-    if let Some(member) = members.values().find(|member| member.client_address.is_empty()) {
-        return Decision::Wait(format!(
-            "waiting for the client address of {}, whose version does not report it; upgrade it",
-            member.name
-        ));
-    }
     let node = members
         .values()
         .find(|member| member.name == *me)

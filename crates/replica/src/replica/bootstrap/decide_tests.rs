@@ -89,21 +89,17 @@ fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
         join_only: false,
         directory: None,
     };
-    let decide_with = |reported: &str| {
-        let responses = [("b", 0xb), ("c", 0xc)].map(|(peer, incarnation)| {
-            let mut response = empty_peer(incarnation);
-            response.client_address = reported.to_owned();
-            (name(peer), response)
-        });
-        decide(&me, &list, &responses.into(), &[])
-    };
-    let Decision::Start(plan) = decide_with("reported:9") else {
+    let responses = [("b", 0xb), ("c", 0xc)].map(|(peer, incarnation)| {
+        let mut response = empty_peer(incarnation);
+        response.client_address = "reported:9".to_owned();
+        (name(peer), response)
+    });
+    let Decision::Start(plan) = decide(&me, &list, &responses.into(), &[]) else {
         panic!("no cluster was formed");
     };
     let members = plan.founders.expect("the first members").into_values();
     let addresses: Vec<_> = members.map(|member| member.client_address).collect();
     assert_eq!(addresses, ["a:3", "reported:9", "c:3"]);
-    assert!(matches!(decide_with(""), Decision::Wait(why) if why.contains("client address of b")));
 }
 
 /// The cluster that `a`, `b` and `c` with these directories form.

@@ -48,9 +48,7 @@ pub(crate) async fn introduce(stream: &mut Stream, caller: Caller) -> io::Result
     stream.flush().await?;
     match stream.read_u8().await {
         Ok(ACCEPTED) => Ok(()),
-        _ => Err(io::Error::other(
-            "it is starting or stopping, or runs a release before 0.7.0",
-        )),
+        _ => Err(io::Error::other("it is starting or stopping")),
     }
 }
 

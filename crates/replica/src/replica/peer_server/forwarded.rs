@@ -82,6 +82,7 @@ pub(crate) async fn read_index(
 ) -> Result<VoteDependent<Index>, Unavailable> {
     require_leader(components)?;
     if let Some(follower) = vote_checker
+        && components.applied_state.can_serve()
         && let Some(conditional) = components.two_node.read_index(follower).await
     {
         return Ok(conditional);

@@ -262,7 +262,7 @@ mod tests {
             ("forwarded calls", call_connections::MAGIC, true, no_wait),
             ("a tunnel", b"CONNECT node-1", false, no_wait),
             ("HTTP/2", PREFACE, true, no_wait),
-            ("an older version's non-gRPC protocol", b"Q", false, no_wait),
+            ("an unknown protocol", b"Q", false, no_wait),
             ("nothing", b"", false, PREFACE_TIMEOUT),
             ("one byte", b"P", false, PREFACE_TIMEOUT),
             ("truncated preface", &PREFACE[..23], false, PREFACE_TIMEOUT),

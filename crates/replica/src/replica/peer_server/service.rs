@@ -123,6 +123,7 @@ fn check_caller(components: &Components, caller: Caller) -> Result<(), Status> {
             caller.to, components.identity.node
         )));
     }
+    components.consensus.peer_table.refused.check(caller.from)?;
     if let Some(member) = components.consensus.member(caller.from)
         && member.incarnation != caller.incarnation
     {

@@ -1,6 +1,7 @@
 //! The leader's read barrier: one follower's vote, or a round of heartbeats, confirms all waiting reads.
 //!
-//! Reads wait through an election until their deadline, unless another replica is known to lead.
+//! Reads wait through an election until their deadline, unless another replica is known to lead. They also
+//! wait while the feature level is too low to serve.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -112,17 +113,18 @@ impl ReadBarrierTask {
     /// Confirms leadership for the reads in `round`, retrying through an election until they all give up.
     async fn confirm(&mut self, round: &mut Vec<Waiter>) -> Result<ConfirmedIndex, Unavailable> {
         loop {
-            let unconfirmed = match self.read_index().await {
-                Ok((term, index)) => return Ok(ConfirmedIndex { term, index }),
+            // Checked first, so that the read index includes the entry that has raised the level.
+            let can_serve = self.applied_state.can_serve();
+            let is_not_leader = match self.read_index().await {
+                Ok((term, index)) if can_serve => return Ok(ConfirmedIndex { term, index }),
                 Err(ReadIndexError::Stopped) => return Err(Unavailable::Stopped),
-                Err(unconfirmed) => unconfirmed,
+                Err(ReadIndexError::NotLeader) => true,
+                Ok(_) | Err(ReadIndexError::NoQuorum) => false,
             };
             let leadership = self.leadership.borrow_and_update().clone();
             let leader = leadership.leader.as_ref();
             let another_leads = leader.is_some_and(|leader| leader.node != self.consensus.me);
-            if (unconfirmed == ReadIndexError::NotLeader && another_leads)
-                || *self.consensus.isolated.borrow()
-            {
+            if (is_not_leader && another_leads) || *self.consensus.isolated.borrow() {
                 return Err(Unavailable::not_leader(&leadership));
             }
             // Reads that arrived meanwhile can join, because the next attempt begins after them.

@@ -7,7 +7,7 @@
 //! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that
 //! no other leader renewed anything between the two terms. Idle time counts only up to a leader's last
 //! ReadIndex round, so it includes no time after the leader was replaced or lost its majority. If the
-//! previous leader has crashed, is unreachable or runs an older version, leases keep their full TTL.
+//! previous leader has crashed or is unreachable, leases keep their full TTL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use std::time::Duration;
 use quorate_types::Term;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 use super::lease_messages as convert;
 use super::lessor::Lessor;
@@ -108,7 +107,6 @@ async fn fetch_idle_leases(
         Ok(response) => Some(run_blocking(|| {
             convert::decode_idle_leases(response.into_inner())
         })),
-        Err(status) if status.code() == Code::Unimplemented => Some(Vec::new()),
         Err(status) => {
             tracing::debug!(%status, "could not get the lease timers of the previous leader");
             None

@@ -9,13 +9,12 @@ use std::time::Duration;
 use quorate_coordinator::{CoordinatorRejection, CoordinatorReply, LeaseId, OpenSession, Worker};
 use quorate_machine::{Command, Rejection, Reply};
 use quorate_types::Epoch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::lessor::{Lessor, session_resume_time};
 use crate::base::unavailable::Unavailable;
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
-use crate::services::feature_level::RestoredCounters;
 use crate::state::applied::AppliedState;
 
 /// The result of opening or renewing a session.
@@ -39,7 +38,6 @@ pub struct Sessions {
     pub(crate) applied_state: AppliedState,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) grace: Duration,
-    pub(crate) restored: RestoredCounters,
 }
 
 impl Sessions {
@@ -51,7 +49,6 @@ impl Sessions {
         ttl_ms: u64,
         deadline: Instant,
     ) -> Result<Result<SessionGrant, Rejection>, Unavailable> {
-        self.restored.wait_for_epochs(deadline).await?;
         let command = Command::from(OpenSession { worker, ttl_ms });
         let result = self.proposer.propose(&command, None, deadline).await?;
         let resume_within = session_resume_time(self.applied_state.image().counts().sessions);
@@ -98,28 +95,6 @@ impl Sessions {
                 leader: None,
             }),
         }
-    }
-
-    /// Checks that the cluster has reached a feature level. Waits for a new cluster to agree on its level.
-    pub async fn require_feature_level(
-        &self,
-        needs: u32,
-        deadline: Instant,
-    ) -> Result<Result<(), Rejection>, Unavailable> {
-        if self.applied_state.image().feature_level() < needs {
-            let mut agreed = self.applied_state.feature_level_agreed();
-            if timeout_at(deadline, agreed.wait_for(|agreed| *agreed))
-                .await
-                .is_err()
-            {
-                return Err(Unavailable::TimedOut);
-            }
-            self.barrier.wait(deadline).await?;
-        }
-        let has = self.applied_state.image().feature_level();
-        Ok((has >= needs)
-            .then_some(())
-            .ok_or(Rejection::FeatureLevel { needs, has }))
     }
 
     /// Reports that the session's worker seems to have crashed. The session expires after the grace period unless it

@@ -112,26 +112,8 @@ async fn send(peer: &Peer, change: &MemberChange) -> Attempt {
             tracing::debug!(%status, "a forwarded membership change got no response");
             Attempt::Lost
         },
-        |response| Attempt::Response(response.and_then(|members| check_relocated(change, members))),
+        Attempt::Response,
     )
-}
-
-/// Checks that a requested address change took effect. A leader of an older version ignores that part of a
-/// change and reports success.
-fn check_relocated(change: &MemberChange, members: MemberList) -> Result<MemberList, MemberError> {
-    let has_old_address = |(member, _): &(Member, bool)| {
-        let relocation = change.relocate.as_ref();
-        relocation.is_some_and(|relocation| {
-            relocation.node == member.node && relocation.peer_address != member.peer_address
-        })
-    };
-    if members.iter().any(has_old_address) {
-        Err(MemberError::Address(
-            "the leader's version cannot change a member's address; upgrade it first".to_owned(),
-        ))
-    } else {
-        Ok(members)
-    }
 }
 
 /// Returns the result for the caller, or `None` to retry. `maybe_executed` is read and updated: it is true
@@ -165,28 +147,6 @@ pub(crate) fn to_member_error(unavailable: Unavailable) -> MemberError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_address_change_that_the_leader_ignored_is_an_error() {
-        let at = |address: &str| {
-            let member = Member {
-                node: NodeId(2),
-                peer_address: address.to_owned(),
-                ..Member::default()
-            };
-            vec![(Member::default(), true), (member, true)]
-        };
-        let moves = MemberChange {
-            relocate: Some(crate::Relocation {
-                node: NodeId(2),
-                peer_address: "new:1".to_owned(),
-            }),
-            ..MemberChange::default()
-        };
-        assert!(check_relocated(&moves, at("new:1")).is_ok());
-        assert!(check_relocated(&moves, at("old:1")).is_err());
-        assert!(check_relocated(&MemberChange::default(), at("old:1")).is_ok());
-    }
 
     #[test]
     fn each_response_is_returned_or_retried() {

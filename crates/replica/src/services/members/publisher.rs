@@ -6,7 +6,6 @@ use quorate_types::{BootId, Member};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 use super::manager::MemberManager;
 use crate::base::config::MemberConfig;
@@ -81,9 +80,6 @@ impl MemberPublisher {
             Ok(Ok(response)) => member_messages::from_response(response.into_inner())
                 .unwrap_or(Err(MemberError::OutcomeUnknown))
                 .map(drop),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(MemberError::Address(
-                "the leader's version cannot update a member's name and addresses; upgrade it".to_owned(),
-            )),
             _ => Err(MemberError::OutcomeUnknown),
         }
     }

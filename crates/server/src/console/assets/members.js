@@ -10,7 +10,6 @@ export const colour = (cluster, member) => `series-${cluster.members.indexOf(mem
 
 function status({ contact, report, role }) {
   if (contact === "unreachable") return state("critical", "Unreachable");
-  if (contact === "old_release") return state("muted", "Up, no details");
   if (contact === "busy") return state("warning", "Too busy to report");
   if (report.not_ready_because === null) return state("good", "Ready");
   if (role === "stopped") return state("critical", "Stopped");
@@ -33,7 +32,7 @@ export function membersTable(cluster) {
   ];
   const role = ({ role, node_id }) => role && span(node_id === cluster.leader ? "badge accent" : "badge", capitalized(role));
   const lag = ({ lag }) => (lag === null ? null : `${count(lag)} ${lag === 1 ? "entry" : "entries"}`);
-  const version = ({ report, contact }) => (contact === "old_release" ? "0.1.0" : report?.version);
+  const version = ({ report }) => report?.version;
   return table(
     [
       { title: "Member", class: "first", cell: name },
