@@ -14,13 +14,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_host::{BoxFuture, CertificateName, Listen, Listener, Stream};
-use rustls::{CertificateError, InvalidMessage, ServerConfig};
+use rustls::{CertificateError, InvalidMessage};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::common_name;
+use crate::configs::ServerSide;
+use crate::established::{Established, revocation};
 use crate::rules::LoadedRules;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,13 +32,14 @@ const LINGER_BYTES_MAX: usize = 64 * 1024;
 const WARN_EVERY: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
 
-type CurrentConfig = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
+type CurrentConfig = dyn Fn() -> Arc<ServerSide> + Send + Sync;
+type Accepted = Established<TlsStream<Stream>>;
 /// Returns the warning for a failed handshake, if it deserves one.
 type Reason = fn(&io::Error) -> Option<String>;
 
 pub(crate) struct TlsListener {
     inner: Listener,
-    config: CurrentConfig,
+    config: Arc<CurrentConfig>,
     rules: LoadedRules,
     failures: Arc<FailureLog>,
 }
@@ -49,19 +52,19 @@ struct FailureLog {
 }
 
 impl TlsListener {
-    pub(crate) fn listener(inner: Listener, rules: LoadedRules, config: CurrentConfig) -> Listener {
+    pub(crate) fn listener(inner: Listener, rules: LoadedRules, config: Box<CurrentConfig>) -> Listener {
         Self::with_reasons(inner, rules, config, warning_reason)
     }
 
     pub(crate) fn with_reasons(
         inner: Listener,
         rules: LoadedRules,
-        config: CurrentConfig,
+        config: Box<CurrentConfig>,
         reason: Reason,
     ) -> Listener {
         Listener::new(Self {
             inner,
-            config,
+            config: config.into(),
             rules,
             failures: Arc::new(FailureLog::new(reason)),
         })
@@ -73,10 +76,9 @@ impl Listen for TlsListener {
         Box::pin(async move {
             let stream = self.inner.accept().await?;
             let (from, socket) = (stream.remote(), stream.socket());
-            let acceptor = TlsAcceptor::from((self.config)());
             let name = CertificateName::default();
             let pending = handshake(
-                acceptor,
+                Arc::clone(&self.config),
                 self.rules.clone(),
                 stream,
                 name.clone(),
@@ -97,13 +99,14 @@ impl Listen for TlsListener {
 }
 
 async fn handshake(
-    acceptor: TlsAcceptor,
+    config: Arc<CurrentConfig>,
     rules: LoadedRules,
     stream: Stream,
     name: CertificateName,
     failures: Arc<FailureLog>,
-) -> io::Result<TlsStream<Stream>> {
-    let from = stream.remote();
+) -> io::Result<Accepted> {
+    let (from, changes) = (stream.remote(), rules.changes());
+    let acceptor = TlsAcceptor::from(Arc::clone(&config().config));
     let accepting = async {
         rules.refresh().await;
         acceptor.accept(stream).into_fallible().await
@@ -111,11 +114,14 @@ async fn handshake(
     match timeout(HANDSHAKE_TIMEOUT, accepting).await {
         Ok(Ok(stream)) => {
             // After a successful handshake, rustls has a chain only if the client CA verified it.
-            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-            if let Some(verified) = chain.first().and_then(|leaf| common_name(leaf)) {
+            let chain = stream.get_ref().1.peer_certificates();
+            if let Some(verified) = chain.and_then(|chain| common_name(chain.first()?)) {
                 name.set(verified);
             }
-            Ok(stream)
+            let revocation = revocation(chain, changes, move |leaf, rest, at| {
+                config().verifier.verify_client_cert(leaf, rest, at).map(drop)
+            });
+            Ok(Established::new(stream, revocation))
         }
         Ok(Err((error, stream))) => {
             failures.record(from, &error);
@@ -142,13 +148,13 @@ async fn close_gracefully(mut stream: Stream) -> io::Result<()> {
 }
 
 enum AcceptedStream {
-    Handshaking(BoxFuture<'static, io::Result<TlsStream<Stream>>>),
-    Established(Box<TlsStream<Stream>>),
+    Handshaking(BoxFuture<'static, io::Result<Accepted>>),
+    Established(Box<Accepted>),
     Failed,
 }
 
 impl AcceptedStream {
-    fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Stream>>>> {
+    fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Accepted>>> {
         if let Self::Handshaking(pending) = self {
             match ready!(pending.as_mut().poll(cx)) {
                 Ok(stream) => *self = Self::Established(Box::new(stream)),

@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_host::Network;
-use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 
 use crate::certificate::CertificateInfo;
-use crate::configs::{ALPN_H2, client_config, load_identity, server_verifier};
+use crate::configs::{ALPN_H2, ClientSide, client_config, load_identity, server_verifier};
 use crate::dial::TlsNetwork;
 use crate::error::{FileKind, TlsError};
 use crate::pem::PemFile;
@@ -30,7 +29,7 @@ pub struct ClientTls(Arc<Reloader<Config>>);
 
 struct Config {
     info: Option<CertificateInfo>,
-    outgoing: Arc<ClientConfig>,
+    outgoing: Arc<ClientSide>,
 }
 
 impl Reloadable for Config {

@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_host::{CertificateExpiry, Listener};
-use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
 
 use crate::accept::TlsListener;
 use crate::auto;
 use crate::certificate::CertificateInfo;
-use crate::configs::{client_port_config, load_identity_at};
+use crate::configs::{ServerSide, client_port_config, load_identity_at};
 use crate::error::{FileKind, TlsError};
 use crate::pem::PemFile;
 use crate::reload::{Reloadable, Reloader};
@@ -89,12 +88,17 @@ pub struct ClientPortTls {
 
 struct Config {
     info: CertificateInfo,
-    server: Arc<ServerConfig>,
+    server: Arc<ServerSide>,
+    rules: LoadedRules,
 }
 
 impl Reloadable for Config {
     fn certificate(&self) -> Option<&CertificateInfo> {
         Some(&self.info)
+    }
+
+    fn rules(&self) -> Vec<&LoadedRules> {
+        vec![&self.rules]
     }
 }
 
@@ -158,7 +162,7 @@ impl ClientPortTls {
         })
     }
 
-    pub(crate) fn current(&self) -> Arc<ServerConfig> {
+    pub(crate) fn current(&self) -> Arc<ServerSide> {
         Arc::clone(&self.reloader.current().server)
     }
 
@@ -198,5 +202,6 @@ fn build(
             settings.tls12_suites.as_deref(),
         )?,
         info: identity.info,
+        rules: rules.clone(),
     })
 }

@@ -22,6 +22,15 @@ use crate::verifier::Verifier;
 /// The ALPN id of HTTP/2. gRPC clients in other languages require it to be negotiated.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
 
+/// A configuration with its verifier, which also checks the established connections.
+pub(crate) struct Side<C, V: ?Sized> {
+    pub(crate) config: Arc<C>,
+    pub(crate) verifier: Arc<V>,
+}
+
+pub(crate) type ServerSide = Side<ServerConfig, dyn ClientCertVerifier>;
+pub(crate) type ClientSide = Side<ClientConfig, dyn ServerCertVerifier>;
+
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) key: Arc<CertifiedKey>,
@@ -128,7 +137,7 @@ pub(crate) fn client_port_config(
     client_ca: Option<&PemFile>,
     rules: &LoadedRules,
     tls12_suites: Option<&[String]>,
-) -> Result<Arc<ServerConfig>, TlsError> {
+) -> Result<Arc<ServerSide>, TlsError> {
     let clients = match client_ca {
         Some(ca) => client_verifier(ca, rules.clone())?,
         None => Arc::new(NoClientAuth),
@@ -160,16 +169,19 @@ pub(crate) fn server_config(
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     protocols: &[&[u8]],
-) -> Result<Arc<ServerConfig>, rustls::Error> {
+) -> Result<Arc<ServerSide>, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)?
-        .with_client_cert_verifier(clients)
+        .with_client_cert_verifier(Arc::clone(&clients))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     // Disable resumption, which would skip verification. TLS 1.2 tickets are off by default.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    Ok(Arc::new(config))
+    Ok(Arc::new(Side {
+        config: Arc::new(config),
+        verifier: clients,
+    }))
 }
 
 pub(crate) fn client_config(
@@ -177,11 +189,11 @@ pub(crate) fn client_config(
     identity: Option<&Identity>,
     versions: &[&'static SupportedProtocolVersion],
     protocols: &[&[u8]],
-) -> Result<Arc<ClientConfig>, rustls::Error> {
+) -> Result<Arc<ClientSide>, rustls::Error> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(versions)?
         .dangerous()
-        .with_custom_certificate_verifier(servers);
+        .with_custom_certificate_verifier(Arc::clone(&servers));
     let mut config = match identity {
         Some(identity) => {
             config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))))
@@ -190,7 +202,10 @@ pub(crate) fn client_config(
     };
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     config.resumption = Resumption::disabled();
-    Ok(Arc::new(config))
+    Ok(Arc::new(Side {
+        config: Arc::new(config),
+        verifier: servers,
+    }))
 }
 
 pub(crate) fn leaf_and_intermediates<'a>(

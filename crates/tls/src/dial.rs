@@ -14,20 +14,22 @@ use std::task::{Context, Poll};
 use parking_lot::Mutex;
 use quorate_host::{BoxFuture, Listener, Network, Stream};
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
-use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage};
+use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::configs::ClientSide;
+use crate::established::{Established, revocation};
 use crate::rules::LoadedRules;
 
-type CurrentConfig = Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
+type CurrentConfig = dyn Fn() -> Arc<ClientSide> + Send + Sync;
 type WrapListener = Box<dyn Fn(Listener) -> Listener + Send + Sync>;
 type Explain = fn(io::Error) -> io::Error;
 
 pub(crate) struct TlsNetwork {
     inner: Arc<dyn Network>,
-    config: CurrentConfig,
+    config: Arc<CurrentConfig>,
     rules: LoadedRules,
     /// The host that every server's certificate must name, in place of the dialled one.
     expected_host: Option<&'static str>,
@@ -40,12 +42,12 @@ pub(crate) struct TlsNetwork {
 impl TlsNetwork {
     pub(crate) fn new(
         inner: Arc<dyn Network>,
-        config: CurrentConfig,
+        config: Box<CurrentConfig>,
         wrap_listener: Option<WrapListener>,
     ) -> Self {
         Self {
             inner,
-            config,
+            config: config.into(),
             rules: LoadedRules::default(),
             expected_host: None,
             explain: explain_tls_error,
@@ -54,7 +56,8 @@ impl TlsNetwork {
         }
     }
 
-    /// Refreshes these rules, which the configuration checks, before each handshake.
+    /// Refreshes these rules, which the configuration checks, before each handshake. A change of them also applies to
+    /// the established connections.
     pub(crate) fn refreshing(self, rules: LoadedRules) -> Self {
         Self { rules, ..self }
     }
@@ -77,10 +80,25 @@ impl TlsNetwork {
         let stream = self.inner.dial(dialled).await?;
         let socket = stream.socket();
         self.rules.refresh().await;
-        let connector = TlsConnector::from((self.config)());
-        let connected = connector.connect(host, stream).await.map_err(self.explain);
+        let (changes, config) = (self.rules.changes(), Arc::clone(&self.config));
+        let connector = TlsConnector::from(Arc::clone(&config().config));
+        let connected = connector
+            .connect(host.clone(), stream)
+            .await
+            .map_err(self.explain);
         self.log_result(name, connected.as_ref().err());
-        Ok(Stream::new(VerifiedStream(connected?, self.explain)).with_socket(socket))
+        let stream = connected?;
+        let chain = stream.get_ref().1.peer_certificates();
+        let revocation = revocation(chain, changes, move |leaf, rest, at| {
+            config()
+                .verifier
+                .verify_server_cert(leaf, rest, &host, &[], at)
+                .map(drop)
+        });
+        Ok(
+            Stream::new(Established::new(VerifiedStream(stream, self.explain), revocation))
+                .with_socket(socket),
+        )
     }
 
     fn log_result(&self, address: &str, error: Option<&io::Error>) {

@@ -9,7 +9,7 @@
 //! - With generated certificates, replicas encrypt their connections and verify nothing.
 //! - A problem with the files is reported as one line, before any socket is opened.
 //! - The files are reloaded at run time. New connections use the new files, and invalid files change nothing.
-//!   Established connections keep the certificate that they were opened with.
+//!   A replica ends an established connection if the other side's certificate is revoked, or its CA is removed.
 //! - A failed handshake is never reported as a refused connection, which failover treats as evidence that the
 //!   peer has died.
 //!
@@ -24,6 +24,7 @@ mod client_port;
 mod configs;
 mod dial;
 mod error;
+mod established;
 mod expiry;
 mod lenient;
 mod login;

@@ -18,6 +18,7 @@ use crate::certificate::{CertificateInfo, unix_seconds};
 use crate::error::{FileKind, TlsError};
 use crate::expiry::{DAY_S, WARNING_DAYS, expiry, needed_certificates};
 use crate::pem::PemFile;
+use crate::rules::LoadedRules;
 
 /// The interval at which the files are checked for changes.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
@@ -26,6 +27,11 @@ type Build<M> = Box<dyn Fn(&[PemFile], UnixTime) -> Result<M, TlsError> + Send +
 
 pub(crate) trait Reloadable: Send + Sync + 'static {
     fn certificate(&self) -> Option<&CertificateInfo>;
+
+    /// The rules through which established connections learn of a change. They outlive a reload.
+    fn rules(&self) -> Vec<&LoadedRules> {
+        Vec::new()
+    }
 }
 
 pub(crate) struct Reloader<M> {
@@ -106,6 +112,10 @@ impl<M: Reloadable> Reloader<M> {
             // A file system can hang, which must not block the runtime's threads.
             let reloaded = tokio::task::spawn_blocking(move || this.reload(UnixTime::now())).await;
             reloaded.unwrap_or_default().into_iter().for_each(log_event);
+            let current = self.current();
+            for rules in current.rules() {
+                rules.refresh().await;
+            }
             sleep(RELOAD_INTERVAL).await;
         }
     }
@@ -124,6 +134,9 @@ impl<M: Reloadable> Reloader<M> {
             Ok(Some((config, found))) => {
                 events.push(ReloadEvent::Loaded(config.certificate().cloned()));
                 self.current.store(Arc::new(config));
+                for rules in self.current().rules() {
+                    rules.announce_change();
+                }
                 self.needed.store(Arc::new(needed_certificates(&found)));
                 *state = ReloadState {
                     in_use: found,

@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_host::{CertificateExpiry, Listener, Network};
+use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
-use rustls::server::{NoClientAuth, ServerConfig};
+use rustls::server::NoClientAuth;
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig};
 
 use crate::accept::TlsListener;
 use crate::auto::{self, AnyServer};
 use crate::certificate::CertificateInfo;
 use crate::configs::{
-    Identity, client_config, client_port_config, client_verifier, leaf_and_intermediates, load_identity,
-    server_config, server_verifier,
+    ClientSide, Identity, ServerSide, client_config, client_port_config, client_verifier,
+    leaf_and_intermediates, load_identity, server_config, server_verifier,
 };
 use crate::dial::{TlsNetwork, host_of, server_name};
 use crate::error::{FileKind, TlsError};
@@ -48,9 +48,9 @@ pub struct ReplicaTls(Arc<Reloader<Configs>>);
 
 struct Configs {
     info: CertificateInfo,
-    outgoing: Arc<ClientConfig>,
-    peer_port: Arc<ServerConfig>,
-    client_port: Arc<ServerConfig>,
+    outgoing: Arc<ClientSide>,
+    peer_port: Arc<ServerSide>,
+    client_port: Arc<ServerSide>,
     rules: Rules,
 }
 
@@ -64,6 +64,10 @@ struct Rules {
 impl Reloadable for Configs {
     fn certificate(&self) -> Option<&CertificateInfo> {
         Some(&self.info)
+    }
+
+    fn rules(&self) -> Vec<&LoadedRules> {
+        vec![&self.rules.peers, &self.rules.clients]
     }
 }
 

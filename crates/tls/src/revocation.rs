@@ -1,7 +1,7 @@
 //! Certificate revocation lists, with etcd's semantics.
 //!
-//! The file is read for each new connection, and while it is unusable every certificate is rejected. Only
-//! serial numbers count: the file is trusted like the CA file, so its issuer, signature and dates are not
+//! The file is read for each new connection, and while it is unusable every new one is rejected. It is also read
+//! periodically, for the established ones. Only serial numbers count: the file is trusted like the CA file, so its issuer, signature and dates are not
 //! checked. webpki's revocation checks would accept certificates that etcd rejects, and cannot read the
 //! version 1 lists that `openssl ca` writes.
 //!
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, Error};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use crate::certificate::serial_number;
@@ -37,6 +37,7 @@ pub(crate) struct RevocationList {
     /// The last content. Locked during a read, so a hung file system blocks only one thread.
     content: Arc<Mutex<Option<PemFile>>>,
     reads_started: AtomicU64,
+    changed: watch::Sender<()>,
 }
 
 impl std::fmt::Debug for RevocationList {
@@ -46,7 +47,7 @@ impl std::fmt::Debug for RevocationList {
 }
 
 impl RevocationList {
-    pub(crate) fn load(kind: FileKind, path: &Path) -> Result<Self, TlsError> {
+    pub(crate) fn load(kind: FileKind, path: &Path, changed: watch::Sender<()>) -> Result<Self, TlsError> {
         let content = PemFile::read(kind, path)?;
         Ok(Self {
             kind,
@@ -56,6 +57,7 @@ impl RevocationList {
             known_peers: parking_lot::Mutex::default(),
             content: Arc::new(Mutex::new(Some(content))),
             reads_started: AtomicU64::new(0),
+            changed,
         })
     }
 
@@ -83,6 +85,7 @@ impl RevocationList {
                 tracing::info!(path = %self.path.display(), revoked = serials.len(), "loaded the revocation list");
                 self.serials.store(Arc::new(serials));
                 self.error.store(None);
+                self.changed.send_replace(());
             }
             Err(why) => {
                 if self.error.swap(Some(Arc::new(why.clone()))).is_none() {

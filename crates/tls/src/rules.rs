@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, Error};
+use tokio::sync::watch;
 use x509_parser::extensions::GeneralName;
 
 use crate::certificate::{common_name, parse};
@@ -13,7 +14,7 @@ use crate::error::{FileKind, TlsError};
 use crate::revocation::RevocationList;
 
 /// Conditions that a certificate must meet, in addition to being signed by the CA. The default has none.
-/// They are checked when a connection opens.
+/// They are checked when a connection opens, and again when the revocation list changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CertificateRules {
     revocation_list: Option<PathBuf>,
@@ -23,7 +24,7 @@ pub struct CertificateRules {
 
 impl CertificateRules {
     /// Rejects a chain with a serial number that this file (PEM or DER) lists. The file is read for each new
-    /// connection. While it is missing or invalid, only replicas that were accepted before can connect.
+    /// connection, and every few seconds. While it is missing or invalid, only replicas that were accepted before can connect.
     #[must_use]
     pub fn revocation_list(mut self, path: impl Into<PathBuf>) -> Self {
         self.revocation_list = Some(path.into());
@@ -57,15 +58,19 @@ pub(crate) struct LoadedRules {
     rules: Arc<CertificateRules>,
     revoked: Option<Arc<RevocationList>>,
     requires_server_certificate: bool,
+    changed: watch::Sender<()>,
 }
 
 impl LoadedRules {
     pub(crate) fn load(rules: &CertificateRules, list: FileKind) -> Result<Self, TlsError> {
         let path = rules.revocation_list.as_deref();
-        let revoked = path.map(|path| RevocationList::load(list, path)).transpose()?;
+        let changed = watch::Sender::default();
+        let load = |path| RevocationList::load(list, path, changed.clone());
+        let revoked = path.map(load).transpose()?;
         Ok(Self {
             rules: Arc::new(rules.clone()),
             revoked: revoked.map(Arc::new),
+            changed,
             requires_server_certificate: false,
         })
     }
@@ -75,6 +80,15 @@ impl LoadedRules {
     pub(crate) fn requiring_server_certificate(mut self, is_required: bool) -> Self {
         self.requires_server_certificate = is_required;
         self
+    }
+
+    /// Subscribes to the changes of the revocation list, and of the CA that these rules narrow down.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    pub(crate) fn announce_change(&self) {
+        self.changed.send_replace(());
     }
 
     /// Must precede each handshake, because [`Self::check`] may not block on the file.

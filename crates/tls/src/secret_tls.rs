@@ -14,10 +14,11 @@ use rcgen::{
     PKCS_ED25519, date_time_ymd,
 };
 use rustls::version::TLS13;
-use rustls::{ClientConfig, ServerConfig};
 
 use crate::accept::{TlsListener, warning_reason};
-use crate::configs::{client_config, client_verifier, load_identity_at, server_config, server_verifier};
+use crate::configs::{
+    ClientSide, ServerSide, client_config, client_verifier, load_identity_at, server_config, server_verifier,
+};
 use crate::dial::{TlsNetwork, explain_tls_error, is_closed};
 use crate::error::{FileKind, TlsError};
 use crate::mismatch::SecretMismatch;
@@ -36,8 +37,8 @@ const ORIGIN: &str = "(derived from the secret)";
 
 /// The TLS configuration that a replica derives from the cluster's secrets.
 pub struct SecretTls {
-    outgoing: Arc<ClientConfig>,
-    incoming: Arc<ServerConfig>,
+    outgoing: Arc<ClientSide>,
+    incoming: Arc<ServerSide>,
 }
 
 impl SecretTls {

@@ -9,14 +9,13 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
 use crate::certificate::CertificateInfo;
-use crate::configs::{ALPN_H2, server_verifier};
+use crate::configs::{ALPN_H2, ClientSide, client_config, server_verifier};
 use crate::dial::TlsNetwork;
 use crate::error::{FileKind, TlsError};
 use crate::pem::PemFile;
-use crate::provider::provider;
 use crate::reload::{Reloadable, Reloader};
 use crate::rules::LoadedRules;
 
@@ -30,7 +29,7 @@ pub fn https_network(ca: &Path, inner: Arc<dyn Network>) -> Result<Arc<dyn Netwo
     Ok(Arc::new(TlsNetwork::new(inner, config, None)))
 }
 
-struct Config(Arc<ClientConfig>);
+struct Config(Arc<ClientSide>);
 
 impl Reloadable for Config {
     fn certificate(&self) -> Option<&CertificateInfo> {
@@ -44,14 +43,8 @@ fn build(contents: &[PemFile], _: UnixTime) -> Result<Config, TlsError> {
         webpki: server_verifier(ca, LoadedRules::default())?,
         trusted: ca.certificates()?,
     };
-    let mut config = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| ca.unusable(error))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
-    config.alpn_protocols = vec![ALPN_H2.to_vec()];
-    Ok(Config(Arc::new(config)))
+    let config = client_config(Arc::new(verifier), None, rustls::DEFAULT_VERSIONS, &[ALPN_H2]);
+    Ok(Config(config.map_err(|error| ca.unusable(error))?))
 }
 
 #[derive(Debug)]
@@ -114,6 +107,7 @@ mod tests {
     use rustls::client::WebPkiServerVerifier;
 
     use super::*;
+    use crate::provider::provider;
 
     fn self_signed(expires_in_year: i32) -> CertificateDer<'static> {
         let mut params = CertificateParams::new(vec!["api.test".to_owned()]).unwrap();

@@ -489,6 +489,72 @@ async fn a_changed_revocation_list_applies_to_the_next_connection() {
     assert_eq!(accepts(&tls, &new).await, [true; 3]);
 }
 
+/// The connections of `tls` with the holder of `other`: as a client, as a dialling replica and as a dialled replica.
+/// The holder itself checks nothing again.
+async fn connections(tls: &ReplicaTls, other: &Paths) -> [Stream; 3] {
+    let own = tls.peer_network(Arc::new(Tcp));
+    let peer = restricted(other, &CertificateRules::default()).unwrap();
+    let peer = peer.peer_network(Arc::new(Tcp));
+    let client = client(&other.ca, Some(other));
+    let mut streams = [
+        client
+            .dial(&echo(tls.client_listener(listen(&Tcp).await)).0)
+            .await,
+        peer.dial(&echo(listen(&*own).await).0).await,
+        own.dial(&echo(listen(&*peer).await).0).await,
+    ]
+    .map(Result::unwrap);
+    assert_open(&mut streams).await;
+    streams
+}
+
+async fn assert_open(streams: &mut [Stream]) {
+    for stream in streams {
+        stream.write_all(b"ping").await.unwrap();
+        stream.flush().await.unwrap();
+        stream.read_exact(&mut [0; 4]).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_revocation_or_a_removed_ca_ends_only_the_affected_idle_connections() {
+    let (ca, old_ca) = (TestCa::new("cluster"), TestCa::new("old"));
+    let both_cas = ca.authority.pem() + &old_ca.authority.pem();
+    let holders = [(&ca, "own"), (&ca, "kept"), (&ca, "revoked"), (&old_ca, "old")];
+    let [own, kept, revoked, old] = holders.map(|(ca, name)| {
+        let paths = ca.paths(&CertificateOptions {
+            name,
+            ..CertificateOptions::LOOPBACK
+        });
+        fs::write(&paths.ca, &both_cas).unwrap();
+        paths
+    });
+    let list = ca.directory.path().join("crl");
+    fs::write(&list, revocation_list(&[]).der()).unwrap();
+    let tls = restricted(&own, &CertificateRules::default().revocation_list(&list)).unwrap();
+    let mut kept = connections(&tls, &kept).await;
+    let mut of_old_ca = connections(&tls, &old).await;
+    let of_revoked = connections(&tls, &revoked).await;
+    let _reload_task = AbortOnDropHandle::new(tokio::spawn(tls.clone().reload_forever()));
+    let assert_ended = async |streams: [Stream; 3]| {
+        for mut stream in streams {
+            let read = timeout(TEST_TIMEOUT, stream.read_u8()).await;
+            read.expect("the connection ends").unwrap_err();
+        }
+    };
+
+    fs::write(&list, revocation_list(&[&revoked.cert]).der()).unwrap();
+    assert_ended(of_revoked).await;
+    assert_open(&mut of_old_ca).await;
+
+    // Every connection is verified again while the list is missing.
+    fs::remove_file(&list).unwrap();
+    assert!(!accepts(&tls, &own).await[0]);
+    fs::write(&own.ca, ca.authority.pem()).unwrap();
+    assert_ended(of_old_ca).await;
+    assert_open(&mut kept).await;
+}
+
 #[tokio::test]
 async fn allowed_names_match_as_in_etcd() {
     let ca = TestCa::new("cluster");

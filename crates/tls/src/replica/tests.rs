@@ -8,7 +8,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::TLS12;
 use rustls::{
-    ClientConnection, PeerIncompatible, ProtocolVersion, RootCertStore, ServerConnection,
+    ClientConfig, ClientConnection, PeerIncompatible, ProtocolVersion, RootCertStore, ServerConnection,
     SupportedProtocolVersion,
 };
 
@@ -308,7 +308,7 @@ fn errors_for_default_openssl_certificates_say_how_to_reissue_them() {
 
 /// Runs a handshake in memory, and returns the negotiated version or the error.
 fn handshake(
-    server: &Arc<ServerConfig>,
+    server: &ServerSide,
     ca: &Path,
     version: &'static SupportedProtocolVersion,
     identity: Option<&Paths>,
@@ -336,7 +336,7 @@ fn handshake(
     config.alpn_protocols = vec![ALPN_H2.to_vec()];
     let host = server_name("127.0.0.1").expect("a host");
     let mut client = ClientConnection::new(Arc::new(config), host).expect("a client");
-    let mut server = ServerConnection::new(Arc::clone(server)).expect("a server");
+    let mut server = ServerConnection::new(Arc::clone(&server.config)).expect("a server");
     while client.is_handshaking() || server.is_handshaking() {
         let mut bytes = Vec::new();
         while client.wants_write() {
