@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::limits::{CLIENT_CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, RESERVED_FILES};
+use crate::limits::{
+    CLIENT_CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, OPERATOR_CONNECTIONS_RESERVED, RESERVED_FILES,
+};
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between warnings that a port has too many connections.
@@ -35,6 +37,11 @@ impl ConnectionLimits {
             http,
         }
     }
+
+    /// So many of `clients` are kept for the operators' address, if there is one.
+    pub(crate) fn operators_only(&self) -> usize {
+        OPERATOR_CONNECTIONS_RESERVED.min(self.clients / 8)
+    }
 }
 
 /// Accepts until `stop`, then closes the listener. Each connection runs `serve` as a task of `tasks`.
@@ -48,20 +55,22 @@ pub async fn accept<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let permits = Arc::new(Semaphore::new(connections_max));
-    accept_with_permits(listener, permits, tasks, stop, serve).await;
+    accept_with_permits(listener, permits, 0, tasks, stop, serve).await;
 }
 
-/// Like [`accept`], for a limit that is shared. Each connection holds one of the `permits`.
+/// Like [`accept`], for a limit that is shared. Each connection holds one of the `permits`, and the last
+/// `reserved` ones are left to other listeners.
 pub(crate) async fn accept_with_permits<F>(
     mut listener: Listener,
     permits: Arc<Semaphore>,
+    reserved: usize,
     tasks: TaskTracker,
     stop: CancellationToken,
     serve: impl Fn(Stream) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let connections_max = permits.available_permits();
+    let connections_max = permits.available_permits().saturating_sub(reserved);
     let mut last_warning: Option<Instant> = None;
     loop {
         let accepted = tokio::select! {
@@ -76,7 +85,8 @@ pub(crate) async fn accept_with_permits<F>(
                 continue;
             }
         };
-        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+        let permit = Arc::clone(&permits).try_acquire_owned().ok();
+        let Some(permit) = permit.filter(|_| permits.available_permits() >= reserved) else {
             if last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
                 last_warning = Some(Instant::now());
                 let address = listener.local_address().unwrap_or_default();

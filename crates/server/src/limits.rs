@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The maximum number of client connections; further ones are closed. A low RLIMIT_NOFILE reduces it.
 pub const CLIENT_CONNECTIONS_MAX: usize = 16_384;
+/// The client port leaves so many of those to the operators' address, or an eighth if that is less.
+pub(crate) const OPERATOR_CONNECTIONS_RESERVED: usize = 256;
 /// File descriptors reserved for the log, snapshots and peers, which client connections cannot use. At most
 /// half of RLIMIT_NOFILE is reserved. The log keeps one file open for every 8 MiB.
 pub const RESERVED_FILES: usize = 1_024;

@@ -171,6 +171,10 @@ impl Server {
         tasks.spawn(receiver.run());
         let routers = http::routers(replica, routes.clone(), environment, console);
         let serve_port = |listener, audience, http_routes| {
+            let reserved = match audience {
+                Audience::Workers(_) => limits.operators_only(),
+                _ => 0,
+            };
             let entrance = Entrance {
                 audience,
                 forwarder: forwarder.clone(),
@@ -189,7 +193,9 @@ impl Server {
             let serve = move |stream| connections.clone().serve(stream);
             let (clients, draining) = (server.clients.clone(), server.draining.clone());
             let permits = Arc::clone(&permits);
-            tasks.spawn(accept_with_permits(listener, permits, clients, draining, serve));
+            tasks.spawn(accept_with_permits(
+                listener, permits, reserved, clients, draining, serve,
+            ));
         };
         match listeners.operators {
             None => serve_port(listeners.clients, Audience::Everyone, routers.client_port),
