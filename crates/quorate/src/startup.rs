@@ -1,5 +1,6 @@
 //! Starts a replica and its servers. All settings are validated before a port or a file is opened.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -392,6 +393,32 @@ impl StartOptions {
         })
     }
 
+    /// The settings that must be equal on all replicas. Replicas of different releases compare these names and values.
+    fn shared_settings(&self) -> BTreeMap<String, String> {
+        let compaction = self.compaction.map(|compaction| match compaction {
+            AutoCompaction::Periodic { retention } => format!("{} s", retention.as_secs_f64()),
+            AutoCompaction::Revisions { keep } => format!("{keep} revisions"),
+        });
+        // Only a stated quota counts, because the default follows the host's memory, which is rarely exactly equal.
+        let quota = self.kv_quota_bytes.map(|bytes| bytes.to_string());
+        let settings = [
+            ("require_login", Some(self.is_login_required.to_string())),
+            (
+                "require_permissions",
+                Some(self.are_permissions_required.to_string()),
+            ),
+            (
+                "operator_address",
+                self.listen.operators.as_ref().map(|_| "set".to_owned()),
+            ),
+            ("auto_compaction_retention", compaction),
+            ("quota_backend_bytes", quota),
+        ];
+        let named =
+            |(name, value): (&str, Option<String>)| (name.to_owned(), value.unwrap_or("not set".to_owned()));
+        settings.map(named).into()
+    }
+
     fn validated_config(&self) -> Result<(ReplicaConfig, Storage), StartError> {
         let name = MemberName::new(self.name.clone().ok_or(StartError::NoName)?)?;
         let config = ReplicaConfig {
@@ -403,6 +430,7 @@ impl StartOptions {
             profile: self.profile,
             leader_silence_min: self.leader_silence_min,
             leader_priority: self.leader_priority,
+            shared_settings: self.shared_settings(),
             snapshot: self.snapshot,
             session_grace: self.session_grace,
             compaction: self.compaction,

@@ -1,6 +1,6 @@
 //! The configuration that a replica is started with.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub struct ReplicaConfig {
     pub leader_silence_min: Option<Duration>,
     /// The leadership returns to a healthy voter with a higher priority.
     pub leader_priority: i32,
+    /// The names and values of the settings that must be equal on all replicas. The status warns of a difference.
+    pub shared_settings: BTreeMap<String, String>,
     /// How often snapshots are taken.
     pub snapshot: SnapshotEvery,
     /// A session whose stream broke expires after this time, unless its worker resumes it.
@@ -164,6 +166,7 @@ impl ReplicaConfig {
             profile: Profile::default(),
             leader_silence_min: None,
             leader_priority: 0,
+            shared_settings: BTreeMap::new(),
             snapshot: SnapshotEvery::default(),
             session_grace: Duration::ZERO,
             compaction: None,

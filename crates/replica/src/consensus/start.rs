@@ -23,7 +23,7 @@ use super::failover::transfer::TransferTask;
 use super::handle::Consensus;
 use super::health::candidacy::Candidacy;
 use super::health::monitor::HealthMonitor;
-use super::health::table::HealthTable;
+use super::health::table::{HealthTable, SharedSettings};
 use super::leader_tracker::LeadershipTask;
 use super::liveness::ProcessIdentity;
 use super::liveness::ip_finder::PeerIpFinder;
@@ -64,6 +64,7 @@ pub(crate) struct ConsensusSetup<'a> {
     pub(crate) timing: Timing,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) leader_priority: i32,
+    pub(crate) shared_settings: SharedSettings,
     pub(crate) program_declines: watch::Receiver<Option<bool>>,
     pub(crate) peers_dns: Option<String>,
     pub(crate) store: &'a Arc<dyn Store>,
@@ -203,7 +204,7 @@ impl ConsensusSetup<'_> {
     fn health_table(&self, raft: Raft, disk: Arc<DiskGauge>) -> HealthTable {
         let (stopping, program_declines) = (self.stopping.clone(), self.program_declines.clone());
         let (priority, memory) = (self.leader_priority, Arc::clone(self.memory));
-        HealthTable::new(move || {
+        HealthTable::new(self.shared_settings.clone(), move || {
             let applied = raft.data_metrics().borrow_watched().last_applied;
             let (program_declines, lacks_disk_space) = (*program_declines.borrow(), disk.is_short());
             Candidacy {

@@ -21,4 +21,5 @@ mod start;
 pub(crate) mod status;
 mod term_writes;
 mod traffic;
+mod unequal_settings;
 mod working_leader;

@@ -158,6 +158,7 @@ impl StartupTask {
             timing: inner.timing,
             snapshot: inner.config.snapshot,
             leader_priority: inner.config.leader_priority,
+            shared_settings: inner.config.shared_settings.clone(),
             program_declines: inner.program_declines.subscribe(),
             peers_dns: inner.config.peers_dns.clone(),
             store: &inner.store,

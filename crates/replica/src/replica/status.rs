@@ -10,6 +10,7 @@ use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
 
 use super::components::Components;
 use super::handle::Replica;
+use super::unequal_settings;
 use super::{disk_space, health_status};
 use crate::base::fault::Fault;
 use crate::base::leadership::{LeaderChange, Leadership, Role};
@@ -189,6 +190,7 @@ impl Replica {
         if let Ok(components) = self.components() {
             status.warnings.extend(disk_space::warnings(components));
             status.warnings.extend(health_status::warnings(components));
+            status.warnings.extend(unequal_settings::warnings(components));
             status.warnings.extend(components.proposer.clock.skew_warning());
             if let Some(warnings) = inner.program_warnings.get() {
                 status

@@ -173,6 +173,7 @@ impl From<&DelayReport> for wire::DelayReport {
             replacements: report.tenure.replacements,
             term_age_ms: ms(report.tenure.age),
             candidacy: report.candidacy.map(Into::into),
+            ..Self::default()
         }
     }
 }

@@ -75,6 +75,7 @@ impl HealthMonitor {
         let mut state = self.table.state();
         state.links.retain(|node, _| nodes.contains(node));
         state.reports.retain(|node, _| nodes.contains(node));
+        state.settings.retain(|node, _| nodes.contains(node));
         state.own_report = DelayReport::default();
     }
 

@@ -91,10 +91,12 @@ impl Prober {
             padding: Bytes::from_static(padding),
         };
         let call = |requests| async move { client.probe(requests).await };
-        let report = stream.call(&peer, request, call).await?;
+        let mut report = stream.call(&peer, request, call).await?;
         let mut state = self.table.state();
         let known = state.reports.get(&self.node);
         if known.is_none_or(|(_, known_at)| *known_at <= asked_at) {
+            let settings = std::mem::take(&mut report.shared_settings);
+            state.settings.insert(self.node, settings.into_iter().collect());
             state.reports.insert(self.node, (report.into(), asked_at));
             self.table.report_received.notify_one();
         }

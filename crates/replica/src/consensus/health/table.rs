@@ -11,7 +11,11 @@ use super::candidacy::Candidacy;
 use super::delays::{DelayReport, LinkTimer};
 use super::verdict::Verdict;
 
+/// The names and values of the settings that must be equal on all replicas.
+pub(crate) type SharedSettings = BTreeMap<String, String>;
+
 pub(crate) struct HealthTable {
+    pub(crate) own_settings: SharedSettings,
     own_candidacy: Box<dyn Fn() -> Candidacy + Send + Sync>,
     state: Mutex<State>,
     pub(super) report_received: Notify,
@@ -23,6 +27,8 @@ pub(super) struct State {
     pub(super) links: BTreeMap<NodeId, LinkTimer>,
     /// Each peer's last report, and when this replica asked for it.
     pub(super) reports: BTreeMap<NodeId, (DelayReport, Instant)>,
+    /// From each peer's last report. Only the status reads them.
+    pub(super) settings: BTreeMap<NodeId, SharedSettings>,
     pub(super) own_report: DelayReport,
     /// This replica's applied index at each sample of the last second, oldest first.
     pub(super) recently_applied: VecDeque<Index>,
@@ -43,8 +49,12 @@ pub(crate) struct Findings {
 }
 
 impl HealthTable {
-    pub(crate) fn new(own_candidacy: impl Fn() -> Candidacy + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(
+        own_settings: SharedSettings,
+        own_candidacy: impl Fn() -> Candidacy + Send + Sync + 'static,
+    ) -> Self {
         Self {
+            own_settings,
             own_candidacy: Box::new(own_candidacy),
             state: Mutex::default(),
             report_received: Notify::new(),
@@ -70,6 +80,11 @@ impl HealthTable {
     /// The last one that `peer` has reported.
     pub(crate) fn candidacy(&self, peer: NodeId) -> Option<Candidacy> {
         self.state().reports.get(&peer)?.0.candidacy
+    }
+
+    /// The value that `peer` has last reported for a shared setting.
+    pub(crate) fn setting(&self, peer: NodeId, name: &str) -> Option<String> {
+        self.state().settings.get(&peer)?.get(name).cloned()
     }
 
     pub(crate) fn findings(&self) -> Findings {

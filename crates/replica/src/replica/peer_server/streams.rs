@@ -41,7 +41,11 @@ pub(crate) async fn report_delays(
     _: NodeId,
     _: wire::ProbeRequest,
 ) -> Result<wire::DelayReport, Status> {
-    Ok((&components.consensus.health.own_report()).into())
+    let health = &components.consensus.health;
+    Ok(wire::DelayReport {
+        shared_settings: health.own_settings.clone().into_iter().collect(),
+        ..(&health.own_report()).into()
+    })
 }
 
 pub(crate) async fn serve_leases(
