@@ -37,6 +37,13 @@ pub trait Authorizer: Send + Sync + 'static {
     /// Whether the caller has `permission` in the local state, however old that is.
     fn has_permission(&self, metadata: &MetadataMap, permission: &Permission) -> Result<bool, AuthError>;
 
+    /// Resolves when the caller of an admitted stream has lost its user, or the permission that the stream needs by then.
+    fn revocation(
+        &self,
+        metadata: &MetadataMap,
+        needed: Box<dyn Fn() -> Option<Permission> + Send>,
+    ) -> BoxFuture<'static, ()>;
+
     /// Checks that the caller has the root role in the current state.
     fn require_root<'a>(
         &'a self,

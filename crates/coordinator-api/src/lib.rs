@@ -18,6 +18,7 @@ pub mod in_process;
 mod limits;
 mod permission;
 mod permission_check;
+pub mod revocable;
 mod routes;
 mod service;
 mod session;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_host::request::{Fact, note};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
@@ -19,6 +20,7 @@ struct Inner {
     metadata: MetadataMap,
     object: Object,
     level: Level,
+    last_required: Mutex<Option<Permission>>,
 }
 
 impl PermissionCheck {
@@ -33,6 +35,7 @@ impl PermissionCheck {
             metadata,
             object,
             level,
+            last_required: Mutex::default(),
         })))
     }
 
@@ -51,6 +54,8 @@ impl PermissionCheck {
             return Ok(());
         };
         let (permission, deadline) = (inner.permission(name), deadline::for_call(&inner.metadata));
+        // Before the check, so that a revocation during it is not missed.
+        *inner.last_required.lock() = Some(permission.clone());
         if inner.authorizer.is_exempt(&inner.metadata, deadline).await {
             return Ok(());
         }
@@ -65,8 +70,13 @@ impl PermissionCheck {
         })
     }
 
+    /// The permission that a stream needs to stay open.
+    pub(crate) fn last_required(&self) -> Option<Permission> {
+        self.0.as_ref()?.last_required.lock().clone()
+    }
+
     /// Checks against the local state, which the caller must have confirmed to be recent.
-    pub(crate) fn permits(&self, name: &str) -> Result<bool, AuthError> {
+    fn permits(&self, name: &str) -> Result<bool, AuthError> {
         self.0.as_ref().map_or(Ok(true), |inner| {
             let permission = inner.permission(name);
             inner.authorizer.has_permission(&inner.metadata, &permission)

@@ -71,6 +71,12 @@ pub(crate) fn permission_denied(error: AuthError, permission: &Permission) -> St
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 
+/// Ends a stream whose caller has lost a right. Not `UNAUTHENTICATED`: clients log in only when the start of a call is
+/// rejected. The stream's last requests may have been executed.
+pub(crate) fn revoked() -> Status {
+    outcome_unknown("authentication was enabled, or a right was revoked; open the stream again".to_owned())
+}
+
 pub(crate) fn lookup_error(error: WorkerLookupError) -> Status {
     with_reason(v1::Reason::WorkerNotFound, error.to_string())
 }

@@ -214,7 +214,9 @@ pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
 /// Without a leader, a watch is accepted on auth settings that may be stale. If authentication was in fact
 /// on, this error ends the stream. Clients then create the watches again, and their permissions are checked.
 pub(crate) fn watches_unauthorized() -> Status {
-    Status::unavailable("etcdserver: authentication was enabled; create the watch again")
+    Status::unavailable(
+        "etcdserver: authentication was enabled, or a permission was revoked; create the watch again",
+    )
 }
 
 /// This replica is stopping, so the client should continue at another replica.

@@ -54,7 +54,7 @@ mod testing;
 mod version;
 mod watch;
 
-pub use auth::TokenChecker;
+pub use auth::{Right, TokenChecker};
 pub use concurrency::queue::{Enqueued, Queue, QueueEntry};
 pub use convert::member::Scheme;
 pub use error::from_internal_call;

@@ -42,6 +42,9 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// Whether authentication is on in the local state. Every request checks this, so it must be cheap.
     fn auth_is_on(&self) -> bool;
 
+    /// Subscribes to the changes of users and roles, and of whether authentication is on.
+    fn auth_changes(&self) -> Result<watch::Receiver<Revision>, Unavailable>;
+
     /// Whether the local state is known to lack committed entries, as on a replica that is joining.
     fn is_behind(&self) -> bool;
 
@@ -140,6 +143,10 @@ impl ReplicaApi for Replica {
 
     fn read_stale(&self) -> Result<StateImage, Unavailable> {
         self.stale_image()
+    }
+
+    fn auth_changes(&self) -> Result<watch::Receiver<Revision>, Unavailable> {
+        self.kv_auth_changes()
     }
 
     fn auth_is_on(&self) -> bool {

@@ -141,6 +141,7 @@ pub(crate) fn txn_command(success: Vec<RequestOp>) -> Command {
 pub(crate) struct TestReplica {
     inner: Arc<Mutex<Inner>>,
     revision: watch::Sender<Revision>,
+    auth_revision: watch::Sender<Revision>,
     leadership: watch::Sender<Leadership>,
     leader_lost: watch::Sender<bool>,
 }
@@ -186,6 +187,7 @@ impl TestReplica {
         let replica = Self {
             inner: Arc::new(Mutex::new(inner)),
             revision: watch::Sender::default(),
+            auth_revision: watch::Sender::default(),
             leadership: watch::Sender::default(),
             leader_lost: watch::Sender::default(),
         };
@@ -268,6 +270,9 @@ impl TestReplica {
     }
 
     pub(crate) fn publish_revision(&self) {
+        let auth = self.image().kv_auth().rows_revision();
+        self.auth_revision
+            .send_if_modified(|known| std::mem::replace(known, auth) != auth);
         self.revision.send_replace(self.image().kv_revision());
     }
 
@@ -395,6 +400,10 @@ impl ReplicaApi for TestReplica {
 
     fn read_stale(&self) -> Result<StateImage, Unavailable> {
         Ok(self.lagging_image())
+    }
+
+    fn auth_changes(&self) -> Result<watch::Receiver<Revision>, Unavailable> {
+        Ok(self.auth_revision.subscribe())
     }
 
     fn auth_is_on(&self) -> bool {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use quorate_coordinator_api::{AuthError, Authorizer, Permission, call_deadline, unauthorized};
-use quorate_etcd::{Denied, TokenChecker};
+use quorate_etcd::{Denied, Right, TokenChecker};
 use quorate_host::BoxFuture;
 use quorate_kv::KvAuthError;
 use quorate_replica::Replica;
@@ -123,6 +123,19 @@ impl Authorizer for EtcdAuthorizer {
             .map_err(auth_error)
     }
 
+    fn revocation(
+        &self,
+        metadata: &MetadataMap,
+        needed: Box<dyn Fn() -> Option<Permission> + Send>,
+    ) -> BoxFuture<'static, ()> {
+        let right = |permission: Permission| Right::Key {
+            key: permission.key().to_owned(),
+            is_write: permission.is_write(),
+        };
+        self.tokens
+            .revocation(metadata, move || Vec::from_iter(needed().map(right)))
+    }
+
     fn require_root<'a>(
         &'a self,
         metadata: &'a MetadataMap,
@@ -146,7 +159,8 @@ pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     if !is_login_required {
         warnings.push(
-            "authentication is on, but the catalog and workers need no login; set require_login".to_owned(),
+            "authentication is on, but elected roles and the vector database (its catalog and its workers) need no login; \
+             set require_login".to_owned(),
         );
     }
     if !has_tls {

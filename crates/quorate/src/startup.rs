@@ -402,15 +402,16 @@ impl StartOptions {
         // Only a stated quota counts, because the default follows the host's memory, which is rarely exactly equal.
         let quota = self.kv_quota_bytes.map(|bytes| bytes.to_string());
         let settings = [
-            ("require_login", Some(self.is_login_required.to_string())),
+            ("require_login", Some(self.requirements.needs_login().to_string())),
             (
                 "require_permissions",
-                Some(self.are_permissions_required.to_string()),
+                Some(self.requirements.needs_permissions().to_string()),
             ),
             (
                 "operator_address",
                 self.listen.operators.as_ref().map(|_| "set".to_owned()),
             ),
+            ("open_client_port", Some(self.is_client_port_open.to_string())),
             ("auto_compaction_retention", compaction),
             ("quota_backend_bytes", quota),
         ];

@@ -172,6 +172,40 @@ async fn a_token_past_its_ttl_stays_valid_while_its_watch_is_open_even_after_a_r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watch_of_a_deleted_user_ends() {
+    let cluster = TestCluster::start_with(1, |config| config).await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    enable_auth(proxy.channel()).await;
+    let (root, token) = (
+        login(proxy.channel(), "root").await,
+        login(proxy.channel(), "limited").await,
+    );
+    let root = [("token", root.as_str())];
+    let mut events = watch(proxy.channel(), "open", &[("token", &token)]).await;
+    let mut kept = watch(proxy.channel(), "open", &root).await;
+
+    let deletion = with_headers(
+        AuthUserDeleteRequest {
+            name: "limited".to_owned(),
+        },
+        &root,
+    );
+    AuthClient::new(proxy.channel())
+        .user_delete(deletion)
+        .await
+        .unwrap();
+    KvClient::new(proxy.channel())
+        .put(with_headers(put("open"), &root))
+        .await
+        .unwrap();
+    assert_eq!(receive(&mut kept).await.events.len(), 1);
+    let ended = tokio::time::timeout(LONG_TIMEOUT, events.message())
+        .await
+        .unwrap();
+    assert!(ended.unwrap_err().message().contains("cannot resume a watch"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_client_becomes_the_user_of_the_proxys_certificate() {
     let directory = test_dir();
     let wanted = CertificateOptions {

@@ -15,16 +15,15 @@ use quorate_replica::Unavailable;
 use quorate_server::Lifecycle;
 use quorate_types::limits::{NAME_BYTES_MAX, REQUEST_BYTES_MAX};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tonic::metadata::MetadataMap;
 use tonic::server::Grpc;
 use tonic::{Code, Request, Response, Status};
 use tower::service_fn;
 
 use super::handler::{ResponseStream, RpcResult};
-use crate::auth::{AuthError, Authorizer};
+use crate::auth::Authorizer;
 use crate::context::ServiceContext;
 use crate::convert::Malformed;
 use crate::permission_check::PermissionCheck;
@@ -33,14 +32,12 @@ use crate::routes::table::{Cursor, revision_of};
 use crate::{deadline, status};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const BEHIND: &str = "this replica is behind the leader, or there is no leader";
 
 struct PoolRoutes {
     context: ServiceContext,
     authorizer: Arc<dyn Authorizer>,
     feeds: Arc<Feeds>,
-    tasks: TaskTracker,
 }
 
 pub(super) fn add(
@@ -49,17 +46,15 @@ pub(super) fn add(
     authorizer: Arc<dyn Authorizer>,
     lifecycle: &Lifecycle,
 ) -> Router {
-    let tasks = lifecycle.tasks.clone();
     let feeds = Feeds::new(
         context.replica().clone(),
-        tasks.clone(),
+        lifecycle.tasks.clone(),
         lifecycle.stopping.clone(),
     );
     let service = Arc::new(PoolRoutes {
         context,
         authorizer,
         feeds,
-        tasks,
     });
     let serve = move |request: http::Request<Body>| {
         let service = Arc::clone(&service);
@@ -78,7 +73,7 @@ impl PoolRoutes {
         self: Arc<Self>,
         request: Request<v1::WatchRoutesRequest>,
     ) -> RpcResult<ResponseStream<Bytes>> {
-        let (check, pool) = (PermissionCheck::of(&request), request.get_ref().pool.clone());
+        let check = PermissionCheck::of(&request);
         let (metadata, _, request) = request.into_parts();
         let opened = self
             .context
@@ -86,14 +81,6 @@ impl PoolRoutes {
             .run_until_cancelled(self.open(&metadata, &check, request))
             .await;
         let reader = opened.ok_or_else(|| status::unavailable(Unavailable::Stopped))??;
-        // In a task, because a stream that is not read is not polled, and a check in progress holds a state image.
-        let (authorizer, ended) = (Arc::clone(&self.authorizer), reader.ended.clone());
-        self.tasks.spawn(async move {
-            ended
-                .run_until_cancelled(wait_for_revocation(&*authorizer, &metadata, &check, &pool))
-                .await;
-            ended.cancel();
-        });
         let responses = stream::try_unfold(reader, |mut reader| async move {
             let response = reader.next().await?;
             Ok::<_, Status>(Some((response, reader)))
@@ -150,23 +137,6 @@ impl PoolRoutes {
     }
 }
 
-async fn wait_for_revocation(
-    authorizer: &dyn Authorizer,
-    metadata: &MetadataMap,
-    check: &PermissionCheck,
-    pool: &str,
-) {
-    loop {
-        sleep(LOGIN_CHECK_INTERVAL).await;
-        // A replica that cannot tell is behind, and ends the stream for that reason.
-        let checked = authorizer.require_login(metadata, Instant::now() + LAG_MAX).await;
-        let is_permitted = checked.and_then(|()| check.permits(pool));
-        if !matches!(is_permitted, Ok(true) | Err(AuthError::Unavailable(_))) {
-            return;
-        }
-    }
-}
-
 struct Reader {
     feed: Arc<Feed>,
     changed: watch::Receiver<()>,
@@ -186,19 +156,10 @@ impl Reader {
             }
         }
         if self.ended.is_cancelled() {
-            // Not UNAUTHENTICATED: clients renew a token when the start of a call is rejected.
-            return Err(resume_elsewhere(
-                "this replica is stopping, or the login or its permission is no longer valid",
-            ));
+            return Err(resume_elsewhere("this replica is stopping"));
         }
         self.changed.mark_unchanged();
         Ok(self.feed.read(&mut self.cursor))
-    }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        self.ended.cancel();
     }
 }
 

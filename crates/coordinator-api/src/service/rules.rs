@@ -129,6 +129,19 @@ pub(super) fn rule_of(path: &str) -> Option<Rule> {
     Some(BY_METHOD.get(method).copied().unwrap_or(Rule::Root))
 }
 
+/// Whether the method is a stream that lasts as long as its client likes, and is not open to anyone.
+pub(super) fn is_endless(path: &str) -> bool {
+    matches!(
+        path,
+        "/quorate.v1.PoolRoutes/WatchRoutes"
+            | "/quorate.v1.Pools/JoinPool"
+            | "/quorate.v1.Sessions/Attach"
+            | "/quorate.v1.Timestamps/AllocTimestampStream"
+            | "/quorate.v1.Watch/Watch"
+            | "/quorate.v1.Writes/Write"
+    )
+}
+
 /// Each listed method as `Service/Method`.
 fn listed() -> impl Iterator<Item = (String, Rule)> {
     RULES.iter().flat_map(|(rule, services)| {
@@ -164,12 +177,31 @@ mod tests {
     }
 
     #[test]
+    fn a_revocation_covers_every_stream() {
+        // The first is open to anyone, and the second sends only the state that authorized it.
+        let exempt = ["/quorate.v1.Cluster/WatchTopology", "/quorate.v1.Snapshots/Save"];
+        let files = FileDescriptorSet::decode(quorate_api::DESCRIPTORS).unwrap().file;
+        let files = files.iter().filter(|file| file.package() == "quorate.v1");
+        for service in files.flat_map(|file| &file.service) {
+            for method in &service.method {
+                let path = format!("/quorate.v1.{}/{}", service.name(), method.name());
+                let is_stream = method.client_streaming() || method.server_streaming();
+                assert_eq!(
+                    is_endless(&path),
+                    is_stream && !exempt.contains(&&*path),
+                    "{path}"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn a_method_without_a_rule_needs_root() {
         assert_eq!(rule_of("/quorate.v1.Pools/New"), Some(Rule::Root));
         assert_eq!(rule_of("/etcdserverpb.KV/Range"), None);
     }
 
-    /// The stream is checked only when it opens.
+    /// The stream is checked as a whole, and not for each write.
     #[test]
     fn the_write_stream_carries_only_writes_of_the_vector_database() {
         macro_rules! paths {

@@ -15,7 +15,7 @@ use quorate_server::status_message::millis;
 use quorate_types::{Epoch, Revision};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::crashes::CrashDetector;
 use super::lifecycle::{
@@ -116,9 +116,10 @@ impl PoolStream {
             Err(_) => return Err(Err(Status::deadline_exceeded("`open` was not received in time"))),
         };
         let (resumed, deadline) = (open.session_id != 0, Instant::now() + ATTEMPT_TIMEOUT);
+        let named_pool = open.pool.clone();
         let (id, epoch) = self.session_for(open, deadline).await.map_err(Err)?;
         if resumed {
-            self.check_resume(id, deadline).await?;
+            self.check_resume(id, &named_pool, deadline).await?;
         }
         let renewed = renew(&self.context, id, epoch, Some(deadline))
             .await
@@ -202,13 +203,24 @@ impl PoolStream {
 
     /// The session decides the pool, whichever one the request names. This precedes the renewal and the
     /// registration, which would keep another's session alive and displace its stream.
-    async fn check_resume(&mut self, session: LeaseId, deadline: Instant) -> Result<(), StreamEnd> {
+    async fn check_resume(
+        &mut self,
+        session: LeaseId,
+        named: &str,
+        deadline: Instant,
+    ) -> Result<(), StreamEnd> {
         let pool_in = |image: &StateImage| Some(image.pool_of_session(session)?.name().to_owned());
-        let pool = self.context.find(pool_in, deadline).await.map_err(Err)?;
-        self.permission
-            .require(&pool.ok_or_else(fenced)?)
-            .await
-            .map_err(Err)
+        if let Some(pool) = self.context.find(pool_in, deadline).await.map_err(Err)? {
+            match self.permission.require(&pool).await {
+                Err(denial) if matches!(denial.code(), Code::PermissionDenied | Code::Unauthenticated) => {}
+                checked => return checked.map_err(Err),
+            }
+        }
+        // A session that the caller may not see gets the same response as one that does not exist.
+        if !named.is_empty() {
+            self.permission.require(named).await.map_err(Err)?;
+        }
+        Err(fenced())
     }
 
     async fn serve(&mut self, joined: &mut Joined) -> Result<ResponseKind, StreamEnd> {

@@ -22,6 +22,20 @@ use super::freshness::{BARRIER_VALID_FOR, has_root};
 use super::guard::AuthGuard;
 use crate::rejection::Denied;
 
+/// What an open stream needs, besides a login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Right {
+    /// This role, or the root role.
+    Role(String),
+    /// The permission for one key.
+    Key {
+        /// The key.
+        key: String,
+        /// Whether it is the permission to write the key, and not to read it.
+        is_write: bool,
+    },
+}
+
 /// Checks requests against etcd's users and the built-in logins. Unless it is closed, it permits everything while
 /// authentication is off. Cheap to clone.
 #[derive(Clone)]
@@ -183,6 +197,39 @@ impl TokenChecker {
             Err(Denied::NotPermitted(KvAuthError::PermissionDenied)) => Ok(false),
             Err(denied) => Err(denied),
         }
+    }
+
+    /// Resolves when the caller of an admitted stream has lost its user, or one of the `rights` that the stream needs
+    /// by then.
+    pub fn revocation(
+        &self,
+        metadata: &MetadataMap,
+        rights: impl Fn() -> Vec<Right> + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        let (replica, guard) = (self.replica.clone(), self.guard.clone());
+        let credentials = Credentials::of(metadata);
+        let is_revoked = move |image: StateImage| {
+            let permits = guard.remaining_rights(&image, &credentials);
+            let has = |right: &Right| match right {
+                Right::Role(role) => permits(&KvRequirement::Role(role)),
+                Right::Key { key, is_write } => permits(&KvRequirement::Txn(&txn_on(key, *is_write))),
+            };
+            !(permits(&KvRequirement::Authenticated) && rights().iter().all(has))
+        };
+        Box::pin(async move {
+            // A replica without a state has admitted nobody, and one that has stopped ends its streams itself.
+            if let Ok(mut changes) = replica.kv_auth_changes() {
+                loop {
+                    if replica.stale_image().is_ok_and(&is_revoked) {
+                        return;
+                    }
+                    if changes.changed().await.is_err() {
+                        break;
+                    }
+                }
+            }
+            std::future::pending().await
+        })
     }
 
     async fn require_recently(

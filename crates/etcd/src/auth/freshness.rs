@@ -15,7 +15,7 @@ use crate::replica_api::ReplicaApi;
 
 /// How long after a barrier the local state may authorise reads and new watches. This is safe, because a
 /// client whose permission was just revoked gains nothing: a read returns only data from the state that
-/// permitted it, and a watch opened just before the revocation would stay open too.
+/// permitted it, and a watch ends when this replica applies the revocation.
 pub(super) const BARRIER_VALID_FOR: Duration = Duration::from_millis(250);
 /// How long barriers must have failed before an unconfirmed state is used. By then a restarted replica has
 /// heard from a reachable leader, and knows whether it is behind.

@@ -4,8 +4,8 @@
 //! accepts; JSON web tokens are not supported. A [`password`] is hashed before anything is proposed, and is
 //! never stored or logged. A query about users or roles is served from the state that authorised it.
 //!
-//! As in etcd, a change to users or roles does not advance the keys' revision, and does not affect open
-//! watches, which were authorised when they were created.
+//! As in etcd, a change to users or roles does not advance the keys' revision. Unlike in etcd, a [`revocation`] ends
+//! open watches.
 //!
 //! The other services pass a request's `credentials` to the `guard`, which authorises it. `freshness` chooses
 //! the state to check against, `expiry` tracks when tokens expire, and `proposal` adds the caller to a write.
@@ -20,9 +20,12 @@ mod freshness;
 mod guard;
 mod password;
 mod proposal;
+mod revocation;
 #[cfg(test)]
 pub(crate) mod testing;
 mod token;
+
+use std::net::{IpAddr, SocketAddr};
 
 use quorate_api::etcdserverpb::auth_server;
 use quorate_api::etcdserverpb::{
@@ -37,7 +40,7 @@ use quorate_api::etcdserverpb::{
     AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse,
     ResponseHeader,
 };
-use quorate_host::entropy;
+use quorate_host::{Connection, entropy};
 use quorate_kv::{KvAuthChange, KvAuthError, KvCaller, KvPassword, KvReply, KvRequirement, KvSigningKey};
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_tls::BuiltInLogin;
@@ -54,7 +57,7 @@ use crate::replica_api::{self, ReplicaApi};
 use crate::rescue;
 use password::PasswordHasher;
 
-pub use checker::TokenChecker;
+pub use checker::{Right, TokenChecker};
 pub(crate) use credentials::Credentials;
 pub(crate) use guard::AuthGuard;
 
@@ -164,6 +167,13 @@ enum NewPassword {
     Hashed(String),
 }
 
+/// The client's address. The JSON gateway passes only that on, and not the connection.
+fn source_of<T>(request: &Request<T>) -> Option<IpAddr> {
+    let extensions = request.extensions();
+    let address = extensions.get().and_then(Connection::remote);
+    Some(address.or_else(|| extensions.get::<SocketAddr>().copied())?.ip())
+}
+
 fn random_signing_key() -> KvSigningKey {
     let signing_key = [entropy::random_u128(), entropy::random_u128()].map(u128::to_be_bytes);
     KvSigningKey(signing_key.concat().into())
@@ -210,6 +220,7 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
         let deadline = deadline::of(request.metadata());
         let hash_deadline = deadline::for_password(request.metadata());
         let is_rescue = rescue::is_marked(request.extensions());
+        let source = source_of(&request);
         let AuthenticateRequest { name, password } = request.into_inner();
         if let Some(proof) = self.guard.built_in_keys.verify_password(&name, &password) {
             let token = self
@@ -236,7 +247,10 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             return Err(error::no_password_user());
         }
         let stored = user.password.clone().ok_or_else(error::auth_failed)?;
-        let is_correct = self.passwords.verify(password, stored, hash_deadline).await;
+        let is_correct = self
+            .passwords
+            .verify(password, stored, source, hash_deadline)
+            .await;
         if !is_correct.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }

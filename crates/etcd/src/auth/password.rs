@@ -6,10 +6,16 @@
 //!
 //! After a restart, all clients log in at once. Logins with the same user and password share one hash, and each
 //! user has one hash at a time, so that wrong passwords for one user do not keep the others out.
+//!
+//! A password that was found correct needs no hash again, so a prompt verdict would reveal it among guesses. Therefore
+//! the logins of one user from one address take turns, and a guess keeps its turn until it is hashed, even if its
+//! client has gone. A client that guesses delays nobody at another address whose password is known to be correct.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use base64::Engine;
 use bytes::Bytes;
@@ -21,8 +27,8 @@ use quorate_kv::{KvPassword, KvPasswordKind};
 use quorate_types::limits::KV_BCRYPT_COST_MAX;
 use ring::{hmac, pbkdf2};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::TaskTracker;
 
 use crate::limits::{PASSWORD_HASHES_MAX, PASSWORDS_VERIFIED_MAX, PASSWORDS_WAITING_MAX};
@@ -36,6 +42,10 @@ const PBKDF2_ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
 const PBKDF2_HASH_BYTES: usize = 64;
 /// A longer password always needs a queue slot, which bounds the memory of waiting logins.
 const SHORT_PASSWORD_BYTES: usize = 1_024;
+/// A guess that is not hashed, because the queue is full or its deadline has passed, keeps its turn this long instead.
+const UNHASHED_GUESS_PAUSE: Duration = Duration::from_secs(1);
+/// So many wrong passwords of one line are remembered, so that clients with the same outdated one cost one hash.
+const WRONG_PASSWORDS_KEPT_MAX: usize = 64;
 
 /// Parses a request's `hashedPassword`, a bcrypt hash in base64. `None` if it is malformed or too costly.
 pub(super) fn parse_hashed(hashed_password: &str) -> Option<KvPassword> {
@@ -135,12 +145,43 @@ impl PendingChecks {
     }
 }
 
+/// A password that waits for its verdict.
+struct Guess {
+    password: String,
+    fingerprint: Vec<u8>,
+    queue_slot: Option<OwnedSemaphorePermit>,
+    deadline: Instant,
+    verdict: oneshot::Sender<Result<bool, Busy>>,
+}
+
+/// A stored hash, and thus a user, with a client's address.
+type Origin = (Bytes, Option<IpAddr>);
+
+/// The guesses of one origin behind the one that is being checked.
+#[derive(Default)]
+struct Line {
+    guesses: VecDeque<Guess>,
+    evict_at_len: usize,
+}
+
+impl Line {
+    fn push(&mut self, guess: Guess) {
+        if self.guesses.len() >= self.evict_at_len {
+            self.guesses.retain(|guess| !guess.verdict.is_closed());
+            self.evict_at_len = 2 * self.guesses.len();
+        }
+        self.guesses.push_back(guess);
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct PasswordHasher {
     queue_slots: Arc<Semaphore>,
     permits: Arc<Semaphore>,
     verified: Arc<VerifiedCache>,
     pending: Arc<Mutex<PendingChecks>>,
+    /// Each has a task that serves it.
+    lines: Arc<Mutex<BTreeMap<Origin, Line>>>,
     tasks: TaskTracker,
     runtime: Handle,
 }
@@ -153,6 +194,7 @@ impl PasswordHasher {
             permits: Arc::new(Semaphore::new(PASSWORD_HASHES_MAX)),
             verified: Arc::default(),
             pending: Arc::default(),
+            lines: Arc::default(),
             tasks,
             runtime,
         }
@@ -168,19 +210,84 @@ impl PasswordHasher {
         timeout_at(deadline, hashed).await.map_err(|_| Busy)?
     }
 
+    /// `source` is the client's address.
     pub(super) async fn verify(
         &self,
         password: String,
         stored: KvPassword,
+        source: Option<IpAddr>,
         deadline: Instant,
     ) -> Result<bool, Busy> {
+        let is_long = password.len() > SHORT_PASSWORD_BYTES;
+        let queue_slot = is_long.then(|| self.queue_slot()).transpose()?;
         let fingerprint = VerifiedCache::fingerprint(&password, &stored);
-        if self.verified.contains(&fingerprint) {
-            return Ok(true);
+        let verdict = {
+            let (mut lines, origin) = (self.lines.lock(), (stored.hash.clone(), source));
+            if !lines.contains_key(&origin) && self.verified.contains(&fingerprint) {
+                return Ok(true);
+            }
+            let (verdict, receiver) = oneshot::channel();
+            let guess = Guess {
+                password,
+                fingerprint,
+                queue_slot,
+                deadline,
+                verdict,
+            };
+            if let Some(line) = lines.get_mut(&origin) {
+                line.push(guess);
+            } else {
+                lines.insert(origin.clone(), Line::default());
+                // Not tracked, so that a shutdown does not wait for guesses.
+                tokio::spawn(self.clone().serve_line(origin, stored, guess));
+            }
+            receiver
+        };
+        let verdict = timeout_at(deadline, verdict).await;
+        verdict.ok().and_then(Result::ok).ok_or(Busy)?
+    }
+
+    /// Checks the guesses in order, until none is left. The first is checked even if its client has gone, because
+    /// the delay has told it that the guess is not a known password.
+    async fn serve_line(self, origin: Origin, stored: KvPassword, first: Guess) {
+        let (mut wrong, mut next) = (BTreeSet::new(), Some(first));
+        while let Some(guess) = next {
+            let result = if self.verified.contains(&guess.fingerprint) {
+                Ok(true)
+            } else if wrong.contains(&guess.fingerprint) {
+                Ok(false)
+            } else {
+                let (fingerprint, slot) = (guess.fingerprint.clone(), guess.queue_slot);
+                match self.join_or_queue(fingerprint, guess.password, stored.clone(), slot) {
+                    Ok(check) => timeout_at(guess.deadline, Check::clone(&check))
+                        .await
+                        .unwrap_or(Err(Busy)),
+                    Err(busy) => Err(busy),
+                }
+            };
+            let _ = guess.verdict.send(result.clone());
+            match result {
+                Ok(true) => {}
+                Ok(false) => {
+                    if wrong.len() >= WRONG_PASSWORDS_KEPT_MAX {
+                        wrong.clear();
+                    }
+                    wrong.insert(guess.fingerprint);
+                }
+                Err(Busy) => sleep(UNHASHED_GUESS_PAUSE).await,
+            }
+            next = self.next_guess(&origin);
         }
-        let check = self.join_or_queue(fingerprint, password, stored)?;
-        let result = timeout_at(deadline, Check::clone(&check)).await;
-        result.map_err(|_| Busy)?
+    }
+
+    fn next_guess(&self, origin: &Origin) -> Option<Guess> {
+        let mut lines = self.lines.lock();
+        let guesses = &mut lines.get_mut(origin)?.guesses;
+        let guess = std::iter::from_fn(|| guesses.pop_front()).find(|guess| !guess.verdict.is_closed());
+        if guess.is_none() {
+            lines.remove(origin);
+        }
+        guess
     }
 
     fn join_or_queue(
@@ -188,6 +295,7 @@ impl PasswordHasher {
         fingerprint: Vec<u8>,
         password: String,
         stored: KvPassword,
+        queue_slot: Option<OwnedSemaphorePermit>,
     ) -> Result<Arc<Check>, Busy> {
         let mut pending = self.pending.lock();
         if let Some(check) = pending.by_fingerprint.get(&fingerprint).and_then(Weak::upgrade) {
@@ -196,8 +304,10 @@ impl PasswordHasher {
         pending.evict_finished();
         let user = pending.user_permits.get(&stored.hash).and_then(Weak::upgrade);
         // A user's first password needs no slot, because the number of users is bounded.
-        let needs_slot = user.is_some() || password.len() > SHORT_PASSWORD_BYTES;
-        let queue_slot = needs_slot.then(|| self.queue_slot()).transpose()?;
+        let queue_slot = match queue_slot {
+            None if user.is_some() => Some(self.queue_slot()?),
+            held => held,
+        };
         let user = user.unwrap_or_else(|| Arc::new(Semaphore::new(1)));
         pending
             .user_permits
@@ -253,8 +363,6 @@ impl PasswordHasher {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures_util::future::join_all;
 
     use super::*;
@@ -282,7 +390,7 @@ mod tests {
             let longer = format!("{password}x");
             for (tried, want) in [(password, true), ("é", false), (longer.as_str(), false)] {
                 let is_correct = passwords
-                    .verify(tried.to_owned(), stored.clone(), deadline())
+                    .verify(tried.to_owned(), stored.clone(), None, deadline())
                     .await;
                 assert_eq!(is_correct, Ok(want), "{tried:?} for {password:?}");
             }
@@ -311,7 +419,7 @@ mod tests {
         assert!(parse_hashed(hash).is_none(), "not base64");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
         let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
         let hash = || passwords.hash("secret".to_owned(), deadline());
@@ -319,7 +427,7 @@ mod tests {
         for (password, want) in [("secret", true), ("guess", false)] {
             assert_eq!(
                 passwords
-                    .verify(password.to_owned(), stored.clone(), deadline())
+                    .verify(password.to_owned(), stored.clone(), None, deadline())
                     .await,
                 Ok(want)
             );
@@ -334,7 +442,7 @@ mod tests {
         for (password, hashed, want) in cases {
             assert_eq!(
                 passwords
-                    .verify(password.to_owned(), hashed.clone(), deadline())
+                    .verify(password.to_owned(), hashed.clone(), None, deadline())
                     .await,
                 want,
                 "{password}"
@@ -373,62 +481,144 @@ mod tests {
         passwords
     }
 
-    /// Starts a login, which must have to wait. Every user's password is "secret".
+    type Login<'a> = BoxFuture<'a, Result<bool, Busy>>;
+
+    /// Every user's password is "secret".
+    fn login<'a>(passwords: &'a PasswordHasher, user: u128, source: u128, password: &str) -> Login<'a> {
+        let (stored, source) = (
+            pbkdf2_hash("secret", user.to_be_bytes()),
+            source.to_be_bytes().into(),
+        );
+        let login = passwords.verify(password.to_owned(), stored, Some(source), deadline());
+        tokio::task::unconstrained(login).boxed()
+    }
+
+    /// Starts a login, which must have to wait.
     fn waiting_login<'a>(
         passwords: &'a PasswordHasher,
         user: u128,
+        source: u128,
         password: &str,
-    ) -> BoxFuture<'a, Result<bool, Busy>> {
-        let stored = pbkdf2_hash("secret", user.to_be_bytes());
-        let login = passwords.verify(password.to_owned(), stored, deadline());
-        let mut login = tokio::task::unconstrained(login).boxed();
+    ) -> Login<'a> {
+        let mut login = login(passwords, user, source, password);
         assert_eq!(login.as_mut().now_or_never(), None, "user {user}, {password}");
         login
     }
 
-    #[tokio::test]
-    async fn simultaneous_logins_are_not_limited_by_the_queue() {
-        for (users, password) in [(1, "secret"), (1, "outdated"), (1_000, "secret")] {
+    #[tokio::test(start_paused = true)]
+    async fn simultaneous_logins_are_not_limited_by_the_queue_and_share_their_hashes() {
+        for (users, sources, password) in [
+            (1, 1, "secret"),
+            (1, 1, "outdated"),
+            (1, 5_000, "secret"),
+            (1, 5_000, "outdated"),
+            (1_000, 1, "secret"),
+        ] {
             let passwords = stalled_hasher();
             let mut logins: Vec<_> = (0..5_000)
-                .map(|client| waiting_login(&passwords, client % users, password))
+                .map(|client| waiting_login(&passwords, client % users, client % sources, password))
                 .collect();
             // The others continue the check that this login has started.
             drop(logins.remove(0));
+            // On a paused clock, this lets every line reach its hash.
+            sleep(Duration::from_millis(1)).await;
             passwords.permits.add_permits(1);
+            if users == 1 {
+                assert_eq!(logins.remove(0).await, Ok(password == "secret"));
+                // From here on, a further hash would fail.
+                passwords.permits.close();
+            }
             for result in join_all(logins).await {
-                assert_eq!(result, Ok(password == "secret"), "{users} users");
+                assert_eq!(
+                    result,
+                    Ok(password == "secret"),
+                    "{users} users at {sources} addresses"
+                );
             }
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn wrong_passwords_are_bounded_and_do_not_keep_other_users_out() {
         let passwords = stalled_hasher();
-        let guesses: Vec<_> = (0..=PASSWORDS_WAITING_MAX)
-            .map(|guess| waiting_login(&passwords, 1, &guess.to_string()))
+        let other_user = waiting_login(&passwords, 2, 0, "secret");
+        let guesses: Vec<_> = (0..=PASSWORDS_WAITING_MAX as u128)
+            .map(|guess| waiting_login(&passwords, 1, guess, &guess.to_string()))
             .collect();
-        for (user, password) in [
-            (1_u128, "more".to_owned()),
-            (2, "x".repeat(SHORT_PASSWORD_BYTES + 1)),
-        ] {
-            let login = passwords.verify(password, pbkdf2_hash("secret", user.to_be_bytes()), deadline());
-            assert_eq!(login.now_or_never(), Some(Err(Busy)), "user {user}");
+        sleep(Duration::from_millis(1)).await;
+        for (user, password) in [(1, "more".to_owned()), (3, "x".repeat(SHORT_PASSWORD_BYTES + 1))] {
+            assert_eq!(
+                login(&passwords, user, 1_000, &password).await,
+                Err(Busy),
+                "user {user}"
+            );
         }
-        let other_user = waiting_login(&passwords, 2, "secret");
-        passwords.permits.add_permits(PASSWORD_HASHES_MAX);
-        assert_eq!(other_user.await, Ok(true), "no guess has finished yet");
-        drop(guesses);
-        assert_eq!(passwords.queue_slots.available_permits(), PASSWORDS_WAITING_MAX);
+        let late_user = waiting_login(&passwords, 4, 0, "secret");
+        passwords.permits.add_permits(1);
+        assert_eq!((other_user.await, late_user.await), (Ok(true), Ok(true)));
+        let free_slots = || passwords.queue_slots.available_permits();
+        assert!(
+            free_slots() < PASSWORDS_WAITING_MAX / 2,
+            "most guesses still wait"
+        );
+        assert!(join_all(guesses).await.iter().all(|result| *result == Ok(false)));
+        assert_eq!(free_slots(), PASSWORDS_WAITING_MAX);
     }
 
-    #[tokio::test]
+    /// A stalled hasher that has found the password of user 1 correct.
+    async fn warm_hasher() -> PasswordHasher {
+        let passwords = PasswordHasher::new(TaskTracker::new(), Handle::current());
+        assert_eq!(login(&passwords, 1, 0, "secret").await, Ok(true));
+        passwords.permits.forget_permits(PASSWORD_HASHES_MAX);
+        passwords
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_known_password_waits_for_the_hash_of_an_earlier_guess_only_from_its_own_address() {
+        let passwords = warm_hasher().await;
+        drop(waiting_login(
+            &passwords,
+            1,
+            1,
+            "a guess whose client does not wait",
+        ));
+        sleep(UNHASHED_GUESS_PAUSE * 2).await;
+        let next_guess = waiting_login(&passwords, 1, 1, "secret");
+        assert_eq!(login(&passwords, 1, 2, "secret").now_or_never(), Some(Ok(true)));
+        passwords.permits.add_permits(1);
+        assert_eq!(next_guess.await, Ok(true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_queue_or_a_short_deadline_makes_guessing_no_faster() {
+        for is_queue_full in [true, false] {
+            let passwords = warm_hasher().await;
+            let _other = waiting_login(&passwords, 1, 2, "another guess");
+            let began = Instant::now();
+            let guess_deadline = if is_queue_full {
+                passwords.queue_slots.forget_permits(PASSWORDS_WAITING_MAX);
+                deadline()
+            } else {
+                began
+            };
+            let stored = pbkdf2_hash("secret", 1_u128.to_be_bytes());
+            let verify =
+                |text: &str, deadline| passwords.verify(text.to_owned(), stored.clone(), None, deadline);
+            assert_eq!(verify("guess", guess_deadline).await, Err(Busy));
+            assert_eq!(verify("secret", deadline()).await, Ok(true));
+            assert!(began.elapsed() >= UNHASHED_GUESS_PAUSE);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn cancelled_logins_leave_nothing_behind() {
         let passwords = stalled_hasher();
         for user in 0..100 {
-            drop(waiting_login(&passwords, user, "guess"));
+            drop(waiting_login(&passwords, user, 0, "guess"));
+            tokio::time::sleep_until(deadline() + UNHASHED_GUESS_PAUSE * 2).await;
         }
         let pending = passwords.pending.lock();
         assert_eq!((pending.by_fingerprint.len(), pending.user_permits.len()), (1, 1));
+        assert!(passwords.lines.lock().is_empty());
     }
 }

@@ -40,6 +40,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::auth::{AuthGuard, Credentials};
+use crate::error;
 use crate::gate::CutOffGate;
 use crate::limits::WATCH_PROGRESS_EVERY;
 use crate::replica_api::ReplicaApi;
@@ -129,6 +130,7 @@ impl<R: ReplicaApi> Watch<R> {
             replica: self.replica.clone(),
             guard: self.guard.clone(),
             credentials,
+            auth_changes: self.replica.auth_changes().map_err(error::unavailable)?,
             subscription: self.dispatcher.subscribe()?,
             // A child token, so that thousands of streams do not contend for one lock.
             shutdown: self.shutdown.child_token(),

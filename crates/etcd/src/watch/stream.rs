@@ -51,6 +51,7 @@ pub(super) struct StreamContext<R> {
     pub(super) replica: R,
     pub(super) guard: AuthGuard,
     pub(super) credentials: Credentials,
+    pub(super) auth_changes: watch::Receiver<Revision>,
     pub(super) subscription: Subscription,
     pub(super) shutdown: CancellationToken,
     /// Set if the client sent `hasleader`. Becomes true when this replica has lost the leader.
@@ -79,6 +80,7 @@ pub(super) struct WatchStream<R, S> {
 }
 
 enum Wakeup {
+    AuthChanged,
     Request(Option<Result<WatchRequest, Status>>),
     Update(Update),
     /// The unsynced watches can read another page of the history.
@@ -165,6 +167,7 @@ where
     /// Waits for the next wakeup and handles it. An error ends the stream.
     async fn step(&mut self) -> Result<(), Status> {
         match self.next_wakeup().await {
+            Wakeup::AuthChanged => self.check_watches_again()?,
             Wakeup::Request(None) => self.requests = None,
             Wakeup::Request(Some(Err(status))) => return Err(error::stream_read_error(status)),
             Wakeup::Request(Some(Ok(request))) => match request.request_union {
@@ -209,9 +212,11 @@ where
         Ok(())
     }
 
-    /// Picks at random among the ready sources, so that none of them starves the others.
+    /// Picks at random among the ready sources, so that none of them starves the others. Only a change of rights comes
+    /// first, so that a revoked watch gets no later event.
     async fn next_wakeup(&mut self) -> Wakeup {
         let StreamContext {
+            auth_changes,
             subscription,
             shutdown,
             leader_lost,
@@ -221,16 +226,36 @@ where
         let awaited = self.progress.target().filter(|_| !self.watches.has_unsynced());
         // Stored events are the same at every replica, so the client loses nothing by reading them here first.
         let reads_history = self.gate.resumes_watches() && self.watches.has_unsynced();
+        let others = async {
+            tokio::select! {
+                request = next_request(&mut self.requests) => Wakeup::Request(request),
+                update = subscription.inbox().recv() => Wakeup::Update(update),
+                () = ready(()), if self.watches.has_unsynced() => Wakeup::CatchUp,
+                _ = self.ticks.tick() => Wakeup::Tick,
+                () = wait_dispatched(subscription, awaited) => Wakeup::Dispatched,
+                () = require_leader::wait_until_lost(leader_lost) => Wakeup::LeaderLost,
+                status = &mut self.gate_rejection, if !reads_history => Wakeup::Rejected(status),
+                () = shutdown.cancelled() => Wakeup::Shutdown,
+            }
+        };
         tokio::select! {
-            request = next_request(&mut self.requests) => Wakeup::Request(request),
-            update = subscription.inbox().recv() => Wakeup::Update(update),
-            () = ready(()), if self.watches.has_unsynced() => Wakeup::CatchUp,
-            _ = self.ticks.tick() => Wakeup::Tick,
-            () = wait_dispatched(subscription, awaited) => Wakeup::Dispatched,
-            () = require_leader::wait_until_lost(leader_lost) => Wakeup::LeaderLost,
-            status = &mut self.gate_rejection, if !reads_history => Wakeup::Rejected(status),
-            () = shutdown.cancelled() => Wakeup::Shutdown,
+            biased;
+            Ok(()) = auth_changes.changed() => Wakeup::AuthChanged,
+            wakeup = others => wakeup,
         }
+    }
+
+    /// Fails if the caller may no longer read the keys of a watch. The client then creates all its watches again.
+    fn check_watches_again(&self) -> Result<(), Status> {
+        let (image, context) = (self.image()?, &self.context);
+        let permits = context.guard.remaining_rights(&image, &context.credentials);
+        let are_permitted = self.watches.active().all(|(_, watch)| {
+            let (key, range_end) = &watch.keys.bounds();
+            permits(&KvRequirement::Read { key, range_end })
+        });
+        are_permitted
+            .then_some(())
+            .ok_or_else(error::watches_unauthorized)
     }
 
     /// Ends the stream with `status`. After `UNAVAILABLE` a client resumes its watches, so it first learns how far

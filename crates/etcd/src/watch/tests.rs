@@ -574,7 +574,11 @@ async fn a_watch_needs_read_permission_for_all_its_keys() {
     let (mut unknown, mut anonymous) = (fixture.client_as("none"), fixture.client_as(""));
     assert_eq!(unknown.create_rejected(watch_from_now("a", "")).await, invalid);
     assert_eq!(anonymous.create_rejected(watch_from_now("a", "")).await, no_user);
-    assert_eq!(pre_auth.expect_progress().await, 1, "an older watch continues");
+    assert_eq!(
+        pre_auth.expect_error().await.0,
+        Code::Unavailable,
+        "an older watch ends"
+    );
     let compacted = anonymous.create_rejected(watch_from_rev("a", "", -1)).await;
     assert!(compacted.contains("compacted"), "{compacted}");
 }

@@ -183,6 +183,11 @@ impl KvAuth {
         self.decoded.settings.revision
     }
 
+    /// Unlike [`Self::revision`], this also changes when authentication is enabled.
+    pub fn rows_revision(&self) -> Revision {
+        self.rows.revision()
+    }
+
     /// The key that signs tokens, if one has been set.
     pub fn signing_key(&self) -> Option<&KvSigningKey> {
         self.decoded.settings.signing_key.as_ref()

@@ -11,7 +11,7 @@ pub struct Caller {
     /// The etcd user of its token or certificate, or the name of its built-in login; `None` while authentication is off.
     /// Of the built-in logins, `quorate-operator` has the role `root`, and `quorate-worker` has none.
     pub user: Option<String>,
-    /// That user's roles when the call was admitted.
+    /// That user's roles when the call was admitted. A stream ends if the user loses one of them.
     pub roles: Vec<String>,
     /// The remote address of the connection, which may be that of a load balancer.
     pub address: Option<SocketAddr>,

@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use http::{Request, Response};
-use quorate_coordinator_api::{Authorizer, call_deadline, redirect, unauthorized, unavailable};
+use quorate_coordinator_api::{Authorizer, call_deadline, redirect, revocable, unauthorized, unavailable};
+use quorate_etcd::Right;
 use quorate_host::{BoxFuture, Connection};
 use quorate_replica::Unavailable;
 use quorate_server::FromProgram;
@@ -116,6 +117,12 @@ impl Gate {
                     None => body,
                 };
                 let (body, _reservation) = request_bytes::limit(body, health, self.request_bytes_max);
+                // The handler may have admitted the caller for any of its roles.
+                let rights = Vec::from_iter(caller.roles.iter().cloned().map(Right::Role));
+                let rights = move || rights.clone();
+                let revocation = || self.authorizer.tokens.revocation(&metadata, rights.clone());
+                // A handler can read requests in a task of its own, while its client reads no responses.
+                let body = revocable::request(body, revocation());
                 head.extensions.insert(caller);
                 let state = CallState::new(slot);
                 head.extensions.insert(Call {
@@ -123,7 +130,12 @@ impl Gate {
                     deadline: metadata.contains_key("grpc-timeout").then_some(deadline),
                     state: Arc::downgrade(&state),
                 });
-                handler::run(&self.program, service, Request::from_parts(head, body), leader).await
+                let response =
+                    handler::run(&self.program, service, Request::from_parts(head, body), leader).await?;
+                Ok(match handler::is_stream(&response) {
+                    true => response.map(|body| revocable::response(body, revocation())),
+                    false => response,
+                })
             }
         }
     }

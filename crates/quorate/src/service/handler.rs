@@ -28,6 +28,7 @@ use crate::store::error::StoreError;
 
 pub(crate) type UserService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
+const STREAM_TERM: &str = "quorate-stream-term";
 const OUTCOME: &str = "quorate-outcome";
 /// After a leadership transfer, a handler whose write was committed can still respond.
 const GRACE_AFTER_TERM: Duration = Duration::from_millis(100);
@@ -57,6 +58,11 @@ pub(super) async fn run(
         Some(Err(error)) if error.is_panic() => Err(panicked()),
         _ => Err(StoreError::NotLeader.into()),
     }
+}
+
+/// Whether a response of [`run`] may have further messages than those that were ready at once.
+pub(super) fn is_stream(response: &Response<Body>) -> bool {
+    response.headers().contains_key(STREAM_TERM)
 }
 
 /// The handler's own log lines carry this. It has the highest level, so that a filter for warnings keeps it.
@@ -107,7 +113,7 @@ async fn respond(service: UserService, request: Request<Body>, leader: LeaderGua
             return complete(head.headers, ready);
         }
     }
-    head.headers.insert("quorate-stream-term", leader.token().into());
+    head.headers.insert(STREAM_TERM, leader.token().into());
     let (sender, mut receiver) = mpsc::channel(1);
     let mut stuck = Box::pin(stuck(leader.clone()).fuse());
     tokio::spawn(cancellation.run(inherit(forward(body, sender, leader)).in_current_span()));

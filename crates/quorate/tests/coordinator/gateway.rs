@@ -102,6 +102,17 @@ async fn a_watch_takes_further_requests_and_ends_with_an_error_when_the_replica_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_without_a_login_ends_when_authentication_is_enabled() {
+    let cluster = Cluster::start(1).await;
+    let address = &cluster.members[0].client_address;
+    let mut watch = Stream::open(address, "watch", r#"{"create_request":{"key":"YQ=="}}"#).await;
+    assert_eq!(watch.next().await["result"]["created"], true);
+    crate::login::enable_auth(&cluster).await;
+    assert_eq!(watch.next().await["error"]["grpc_code"], 14);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_get_an_error_and_write_nothing() {
     let cluster = Cluster::start(1).await;
     let address = &cluster.members[0].client_address;

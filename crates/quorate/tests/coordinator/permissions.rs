@@ -153,9 +153,27 @@ async fn a_user_cannot_reach_a_session_of_another_pool() {
     let mut victim = RawWorker::open(&cluster, &own_token, "a", Default::default()).await;
     let session = victim.opened().await;
 
-    for (pool, resumed) in [("a", Default::default()), ("a", session), ("b", session)] {
+    for (pool, resumed) in [("a", Default::default()), ("a", session)] {
         let intruder = RawWorker::open(&cluster, &token, pool, resumed).await;
         intruder.assert_denied("read /quorate/pools/a").await;
+        victim.assert_alive().await;
+    }
+    // Under another pool's name, the session cannot be told from one that does not exist.
+    let unknown = v1::SessionOpened {
+        session_id: session.session_id + 1_000,
+        ..session
+    };
+    for resumed in [session, unknown] {
+        let intruder = RawWorker::open(&cluster, &token, "c", resumed).await;
+        intruder.assert_denied("read /quorate/pools/c").await;
+        for pool in ["b", ""] {
+            let mut intruder = RawWorker::open(&cluster, &token, pool, resumed).await;
+            let response = receive(&mut intruder.responses).await.kind;
+            assert!(
+                matches!(response, Some(v1::join_pool_response::Kind::Closed(_))),
+                "{response:?}"
+            );
+        }
         victim.assert_alive().await;
     }
 
@@ -189,7 +207,7 @@ async fn a_user_cannot_reach_a_session_of_another_pool() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revocation_ends_routes_and_lets_a_session_last_until_it_reconnects() {
+async fn after_a_revocation_a_router_and_a_worker_learn_which_permission_they_lack() {
     let cluster = start(&[("a", Type::Read, &["/quorate/pools/a"])]).await;
     let (root, token) = (log_in(&cluster, 0, "root").await, log_in(&cluster, 0, "a").await);
     let mut worker = RawWorker::open(&cluster, &token, "a", Default::default()).await;
@@ -217,7 +235,8 @@ async fn a_revocation_ends_routes_and_lets_a_session_last_until_it_reconnects() 
         router.watch_routes(watch()).await.unwrap_err().code(),
         Code::PermissionDenied
     );
-    worker.assert_alive().await;
+    let ended = with_timeout(worker.responses.message()).await.unwrap_err();
+    assert_eq!(ended.code(), Code::Unavailable);
     let resumed = RawWorker::open(&cluster, &token, "a", session).await;
     resumed.assert_denied("read /quorate/pools/a").await;
     cluster.stop().await;

@@ -24,6 +24,7 @@ async fn the_status_warns_of_each_unequal_setting_until_it_is_corrected() {
     cluster.stop_replica(2).await;
     let different = cluster
         .builder(2)
+        .open_client_port(true)
         .require_login(true)
         .require_permissions(true)
         .operator_address(cluster.reserve_address().await)
@@ -32,6 +33,7 @@ async fn the_status_warns_of_each_unequal_setting_until_it_is_corrected() {
     cluster.insert_replica(2, different.start().await.unwrap());
     let want = [
         "auto_compaction_retention",
+        "open_client_port",
         "operator_address",
         "quota_backend_bytes",
         "require_login",

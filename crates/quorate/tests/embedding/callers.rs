@@ -2,11 +2,15 @@
 
 use quorate::{Caller, Table};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
-use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+use quorate_api::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
+    AuthUserRevokeRoleRequest, AuthenticateRequest,
+};
 use quorate_client::{Client, Credentials, Error};
 use quorate_tls::Secrets;
 use tempfile::NamedTempFile;
-use tonic::Response;
+use tokio::time::timeout;
+use tonic::{Code, Request, Response, Streaming};
 
 use crate::cluster::{Cluster, LONG, NUMBERS, write};
 use crate::echo;
@@ -100,4 +104,56 @@ async fn a_handler_knows_its_caller_and_the_status_hides_rows_while_authenticati
         shown.contains("skipped_row") && !shown.contains("secret"),
         "{shown}"
     );
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_authentication_is_enabled_or_its_caller_loses_a_role() {
+    let service = echo::service(async |_, text| Ok(Response::new(text)));
+    let cluster = Cluster::start(1, |_, builder| builder.leader_service(service.clone())).await;
+    let open = async |name: &str| {
+        let builder = Client::builder(cluster.seeds.clone()).deadline(LONG);
+        let client = builder
+            .credentials(Credentials::new(name, name))
+            .connect()
+            .unwrap();
+        // This call logs in, if that is needed.
+        echo::call(client.leader_channel(), String::new()).await.unwrap();
+        let mut stream = echo::open_stream(client.leader_channel(), "first").await;
+        assert_eq!(stream.message().await.unwrap().unwrap(), "first");
+        (client, stream)
+    };
+    let assert_ends = async |(_client, mut stream): (Client, Streaming<String>)| {
+        let status = timeout(LONG, stream.message()).await.unwrap().unwrap_err();
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(status.message().contains("was revoked"), "{status:?}");
+    };
+    let anonymous = open("nobody").await;
+    let mut auth = AuthClient::new(cluster.channel(0));
+    for name in ["root", "ann", "bob"].map(str::to_owned) {
+        let user = AuthUserAddRequest {
+            name: name.clone(),
+            password: name.clone(),
+            ..Default::default()
+        };
+        auth.user_add(user).await.unwrap();
+        let (user, role) = (name.clone(), name.clone());
+        auth.role_add(AuthRoleAddRequest { name }).await.unwrap();
+        auth.user_grant_role(AuthUserGrantRoleRequest { user, role })
+            .await
+            .unwrap();
+    }
+    auth.auth_enable(AuthEnableRequest {}).await.unwrap();
+    assert_ends(anonymous).await;
+
+    let (ann, mut bob) = (open("ann").await, open("bob").await);
+    let (name, password) = ("root".to_owned(), "root".to_owned());
+    let login = auth.authenticate(AuthenticateRequest { name, password }).await;
+    let token = login.unwrap().into_inner().token;
+    let (name, role) = ("ann".to_owned(), "ann".to_owned());
+    let mut revocation = Request::new(AuthUserRevokeRoleRequest { name, role });
+    revocation.metadata_mut().insert("token", token.parse().unwrap());
+    auth.user_revoke_role(revocation).await.unwrap();
+    assert_ends(ann).await;
+    let next = timeout(std::time::Duration::from_millis(200), bob.1.message()).await;
+    assert!(next.is_err(), "{next:?}");
 }

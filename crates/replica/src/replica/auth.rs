@@ -1,6 +1,10 @@
 //! The methods of [`Replica`] that the authentication layer uses.
 
+use quorate_types::Revision;
+use tokio::sync::watch;
+
 use super::handle::Replica;
+use crate::base::unavailable::Unavailable;
 
 impl Replica {
     /// Sets the warnings that the status shows while authentication is on. Only the first call counts.
@@ -15,6 +19,12 @@ impl Replica {
             Some(warnings) if self.kv_auth_is_on() => warnings.as_slice(),
             _ => &[],
         }
+    }
+
+    /// Subscribes to the changes of users and roles, and of whether authentication is on. Each is announced once it
+    /// can be read.
+    pub fn kv_auth_changes(&self) -> Result<watch::Receiver<Revision>, Unavailable> {
+        Ok(self.components()?.applied_state.subscribe_kv_auth())
     }
 
     /// Returns whether this replica knows, without asking a leader, that its state lacks committed entries:

@@ -36,6 +36,7 @@ pub(crate) struct AppliedState {
     revision: watch::Sender<Revision>,
     kv_leases: watch::Sender<Revision>,
     kv_revision: watch::Sender<Revision>,
+    kv_auth: watch::Sender<Revision>,
     feature_level: watch::Sender<u32>,
     index_waiters: Arc<Mutex<IndexWaiters>>,
     kv_space: Arc<QuotaGauge>,
@@ -119,6 +120,7 @@ impl AppliedState {
             revision: watch::Sender::new(image.revision()),
             kv_leases: watch::Sender::new(image.kv_lease_revision()),
             kv_revision: watch::Sender::new(image.kv_revision()),
+            kv_auth: watch::Sender::new(image.kv_auth().rows_revision()),
             feature_level: watch::Sender::new(image.feature_level()),
             applied: Arc::new(Shared {
                 machine: Mutex::new(machine),
@@ -241,17 +243,16 @@ impl AppliedState {
 
     /// Wakes the watchers of each keyspace that has changed, and the waiters whose index is applied.
     pub(crate) fn notify_watchers(&self) {
-        let (position, revision, kv_revision, leases) = {
+        let (position, revision, kv_revision, leases, auth) = {
             let machine = self.machine();
             let image = machine.image();
             let (revision, kv_revision) = (image.revision(), image.kv_revision());
-            (
-                image.applied_index(),
-                revision,
-                kv_revision,
-                image.kv_lease_revision(),
-            )
+            let (leases, auth) = (image.kv_lease_revision(), image.kv_auth().rows_revision());
+            (image.applied_index(), revision, kv_revision, leases, auth)
         };
+        // First, so that a stream learns of a revocation before it learns of the changes that follow it.
+        self.kv_auth
+            .send_if_modified(|known| std::mem::replace(known, auth) != auth);
         if let Some(reached) = position {
             let mut index_waiters = self.index_waiters();
             let later = index_waiters.waiters.split_off(&(Index(reached.0 + 1), 0));
@@ -376,6 +377,10 @@ impl AppliedState {
     /// Changes whenever an etcd lease is granted or ends.
     pub(crate) fn subscribe_kv_leases(&self) -> watch::Receiver<Revision> {
         self.kv_leases.subscribe()
+    }
+
+    pub(crate) fn subscribe_kv_auth(&self) -> watch::Receiver<Revision> {
+        self.kv_auth.subscribe()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Revision> {
