@@ -85,11 +85,10 @@ impl KubeClient {
         self.call(Method::POST, &path, Some(eviction)).await.map(drop)
     }
 
-    /// Reads a PersistentVolumeClaim. Returns `None` if it is missing, or an older chart's RBAC forbids this.
+    /// Reads a PersistentVolumeClaim. Returns `None` if it is missing.
     pub(crate) async fn claim(&self, name: &str) -> Result<Option<Value>, Error> {
         let path = self.path("persistentvolumeclaims", name);
-        self.call_allowing(StatusCode::FORBIDDEN, Method::GET, &path, None)
-            .await
+        self.call(Method::GET, &path, None).await
     }
 
     pub(crate) async fn patch_claim(&self, name: &str, patch: Value) -> Result<(), Error> {

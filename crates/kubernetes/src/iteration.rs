@@ -78,11 +78,8 @@ impl Iteration<'_> {
             name: name.to_owned(),
             peer_address: self.target.peers_dns.as_ref().map(address).unwrap_or_default(),
         };
-        match self.client.cluster().add_pending_member(member).await {
-            // A leader of release 0.1.0 lacks the call, and lets every replica join.
-            Ok(()) | Err(ClientError::Protocol { .. }) => Ok(()),
-            Err(error) => Err(self.retry_unless_denied(error)),
-        }
+        let added = self.client.cluster().add_pending_member(member).await;
+        added.map_err(|error| self.retry_unless_denied(error))
     }
 
     async fn change_members(

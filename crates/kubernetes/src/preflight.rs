@@ -65,12 +65,7 @@ async fn attempt(api: &KubeClient, options: &Options, connection: &dyn ClientSet
     };
     // This Job replaced the Job that drove any running rebuild. Cancel that rebuild unless this upgrade
     // requests it again.
-    let requested_again = match (&options.request.rebuild, &set.rebuild) {
-        (Some(requested), _) => Some(requested.as_str()),
-        // Chart 0.2.0 passes no request, so assume that its request is unchanged.
-        (None, Some(live)) if live.is_from_chart_0_2() => Some(live.name.as_str()),
-        (None, _) => None,
-    };
+    let requested_again = options.request.rebuild.as_deref();
     records
         .cancel_rebuilds(
             &set,

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A rebuild's record in the ConfigMap. Release 0.2.0 reads and writes the first three fields.
+/// A rebuild's record in the ConfigMap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebuildProgress {
     /// The uid of the StatefulSet. It makes the id of a restored cluster differ between installations.

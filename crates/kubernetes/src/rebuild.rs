@@ -117,8 +117,8 @@ async fn start(
         return Ok(progress.failed("a rollback never starts a restore or a recovery"));
     }
     // Each Helm release has its own reconciler, and only the requesting release's has the backup file, so any
-    // other reconciler waits. Chart 0.2.0 does not identify the requester, so it skips this check.
-    if request.rebuild.as_ref() != Some(&rebuild.name) && !rebuild.is_from_chart_0_2() {
+    // other reconciler waits.
+    if request.rebuild.as_ref() != Some(&rebuild.name) {
         let name = &rebuild.name;
         return Err(retry_later(&format!("a newer reconciler must start {name}")));
     }

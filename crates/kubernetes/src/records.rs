@@ -21,7 +21,7 @@ pub(crate) struct Removal {
     /// The id of the cluster that the member is removed from. If a recovery from quorum loss has since
     /// created a new cluster, the claim is kept, because it may hold the best copy of the data.
     pub(crate) cluster: String,
-    /// The uid of the claim, unless the RBAC Role of an earlier chart forbade reading it.
+    /// The uid of the claim, if it was known.
     pub(crate) claim: Option<String>,
 }
 

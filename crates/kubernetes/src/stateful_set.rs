@@ -6,8 +6,8 @@ use serde_json::Value;
 
 pub(crate) const VOTERS_MAX: usize = 5;
 
-/// Pod template annotations that name the configured [`Rebuild`]. Chart 0.2.0 sets only the second.
-const REBUILD_ANNOTATIONS: [&str; 2] = ["quorate/rebuild-name", "quorate/rebuild"];
+/// This pod template annotation names the configured [`Rebuild`].
+const REBUILD_ANNOTATION: &str = "quorate/rebuild-name";
 /// For a recovery, this annotation names the pod whose data is kept.
 const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
 /// This annotation is on the StatefulSet while a CronJob is configured to back it up.
@@ -34,13 +34,6 @@ pub(crate) struct StatefulSet {
 pub(crate) struct Rebuild {
     pub(crate) name: String,
     pub(crate) survivor: Option<String>,
-}
-
-impl Rebuild {
-    /// Later charts append `.NAMESPACE` to the name.
-    pub(crate) fn is_from_chart_0_2(&self) -> bool {
-        !self.name.contains('.')
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -162,7 +155,7 @@ impl Pod {
 }
 
 fn rebuild_name(annotations: &Value) -> Option<String> {
-    REBUILD_ANNOTATIONS.iter().find_map(|key| text(&annotations[key]))
+    text(&annotations[REBUILD_ANNOTATION])
 }
 
 fn operator_port(spec: &Value) -> Option<u16> {
@@ -258,7 +251,7 @@ mod tests {
     fn an_init_error_counts_until_the_pod_is_initialized() {
         let parse = |initialized: &str| {
             let pod = json!({
-                "metadata": {"annotations": {"quorate/rebuild": "k"}},
+                "metadata": {"annotations": {"quorate/rebuild-name": "k"}},
                 "status": {
                     "conditions": [{"type": "Initialized", "status": initialized}],
                     "initContainerStatuses": [{"lastState": {"terminated": {"exitCode": 1, "message": "no file\n"}}}],

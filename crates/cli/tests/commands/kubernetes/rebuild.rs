@@ -16,8 +16,7 @@ const PODS: [&str; 3] = ["q-0", "q-1", "q-2"];
 async fn restoring_api(revision: &'static str) -> ApiServer {
     let api = ApiServer::start().await;
     api.set_pods(3, revision);
-    api.state.lock().unwrap().template_annotations =
-        json!({"quorate/rebuild": "restore-k", "quorate/rebuild-name": RESTORE});
+    api.state.lock().unwrap().template_annotations = json!({"quorate/rebuild-name": RESTORE});
     api
 }
 
