@@ -2,7 +2,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from pools import Pool
+from pools import PROGRAMS, Pool
 from replicas import Cluster
 
 
@@ -16,11 +16,15 @@ def built(request):
     return lambda program: request.config.getoption(f"--{program}") or pytest.fail(f"needs --{program}=PATH")
 
 
-@pytest.fixture(params=["rust", "python", "go"])
+@pytest.fixture(params=PROGRAMS)
 def program(request, built):
-    if request.param == "python":
-        return [sys.executable, Path(__file__).with_name("worker.py")]
-    return [built(f"{request.param}-worker")]
+    is_released, _, language = request.param.rpartition("-")
+    if not is_released:
+        return [sys.executable, Path(__file__).with_name("worker.py")] if language == "python" else [built(f"{language}-worker")]
+    directory = Path(built("released-workers"))
+    if language == "python":
+        return ["env", f"PYTHONPATH={directory / 'python'}", sys.executable, directory / "worker.py"]
+    return [directory / f"{language}-worker"]
 
 
 @pytest.fixture(scope="module")

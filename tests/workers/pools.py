@@ -12,6 +12,9 @@ from replicas import ENVIRONMENT, block_on, wait_for
 
 Event = namedtuple("Event", "worker what key token payload", defaults=[""])
 READY = pool_pb2.PoolItem.STATE_READY
+# The parameters of the fixture `program`.
+PROGRAMS = ["rust", "python", "go"]
+RELEASED_PROGRAMS = [f"released-{language}" for language in PROGRAMS]
 
 
 def local_socket():

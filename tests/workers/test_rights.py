@@ -3,20 +3,19 @@
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import grpc
 import launcher
 import pytest
-from pools import Pool
+from pools import PROGRAMS, RELEASED_PROGRAMS, Pool
 from quorate.v1.pool_pb2 import PutPoolItemRequest
 from quorate.v1.pool_pb2_grpc import PoolsStub
 from quorate_worker import LeaderChannel, Login
 from replicas import ENVIRONMENT, HOST, WAIT_SECONDS, Cluster, block_on
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("program", PROGRAMS + RELEASED_PROGRAMS, indirect=True)]
 Built = Callable[[str], str]
 ROOT = Login("root", "secret")
 
@@ -55,17 +54,6 @@ class RightsCluster(Cluster):
 async def put_item(address: str, login: Login, pool: str) -> None:
     async with LeaderChannel(address, login=login) as channel:
         await PoolsStub(channel).PutPoolItem(PutPoolItemRequest(pool=pool, key="denied"))
-
-
-@pytest.fixture(params=["rust", "python", "go", "released-rust", "released-python", "released-go"])
-def program(request: pytest.FixtureRequest, built: Built) -> list[str | Path]:
-    is_released, _, language = request.param.rpartition("-")
-    if not is_released:
-        return [sys.executable, Path(__file__).with_name("worker.py")] if language == "python" else [built(f"{language}-worker")]
-    directory = Path(built("released-workers"))
-    if language == "python":
-        return ["env", f"PYTHONPATH={directory / 'python'}", sys.executable, directory / "worker.py"]
-    return [directory / f"{language}-worker"]
 
 
 @pytest.fixture
