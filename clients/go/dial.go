@@ -1,7 +1,6 @@
 package quorate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -33,7 +32,7 @@ var errNoResponse = errors.New("no response")
 // A path leads to the replica at an address, or through it to the leader.
 type path struct {
 	address string
-	// The leader's node id if the replica relays or forwards, or else 0.
+	// The leader's node id if the replica forwards, or else 0.
 	leader uint64
 	// A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
 	direct bool
@@ -42,10 +41,8 @@ type path struct {
 // A dialer opens connections on one path, up to the replica's first response.
 type dialer struct {
 	path
-	// The name that TLS verifies, if it is not the address.
-	authority string
-	options   []grpc.DialOption
-	lookup    func(ctx context.Context, host string) ([]string, error)
+	options []grpc.DialOption
+	lookup  func(ctx context.Context, host string) ([]string, error)
 }
 
 type connection struct {
@@ -53,10 +50,8 @@ type connection struct {
 	reports     grpc.ClientStream
 	firstReport *wire.Topology
 	path
-	// The replica's id for the connection, or 0 if its release neither relays nor responds to probes.
+	// The replica's id for the connection.
 	id uint64
-	// Whether the replica's release forwards calls.
-	forwards bool
 	// Whether this is the replica's address for operators.
 	isOperatorPort bool
 	// The connection that owns the ClientConn, if this one only shares it.
@@ -155,7 +150,7 @@ func (d *dialer) newClient(ctx context.Context) (*grpc.ClientConn, error) {
 	if d.direct {
 		options = append(options, grpc.WithNoProxy())
 	}
-	return grpc.NewClient("passthrough:///"+cmp.Or(d.authority, d.address), options...)
+	return grpc.NewClient("passthrough:///"+d.address, options...)
 }
 
 func (c *connection) openWatch(ctx context.Context) (err error) {
@@ -172,7 +167,6 @@ func (c *connection) openWatch(ctx context.Context) (err error) {
 	}
 	headers, err := c.reports.Header()
 	c.id, _ = strconv.ParseUint(value(headers, "quorate-connection-id"), 10, 64)
-	c.forwards = value(headers, "quorate-forwards") != ""
 	c.isOperatorPort = value(headers, "quorate-operator-port") != ""
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,11 +29,8 @@ type fake struct {
 	seed     uint64
 	// The servers' own addresses.
 	listening []string
-	// Whether the replicas claim to relay, and the probes of tunnels that named the connection to replace.
-	relays        bool
-	relayedProbes atomic.Int32
-	// Whether they claim to forward.
-	forwards bool
+	// The forwarded probes that named the connection to replace.
+	replacingProbes atomic.Int32
 	// While this is set, the probes for the leader are counted and get no response.
 	isLeaderSlow atomic.Bool
 	heldProbes   atomic.Int32
@@ -92,6 +90,10 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 	result := make(chan error, 1)
 	call := arrival{stream, node, result}
 	method, _ := grpc.MethodFromServerStream(stream)
+	// The named node serves a forwarded topology stream. Other calls show the test where they have arrived.
+	if target, err := strconv.ParseUint(call.header("quorate-forward"), 10, 64); err == nil {
+		node = target
+	}
 	var watch wire.WatchTopologyRequest
 	if method == watchTopologyMethod {
 		if err := stream.RecvMsg(&watch); err != nil {
@@ -109,12 +111,7 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 			if isFirst && !watch.Hurried {
 				f.watches.Add(1)
 			}
-			if f.forwards {
-				stream.SetHeader(metadata.Pairs("quorate-forwards", "1"))
-			}
-			if f.relays {
-				stream.SetHeader(metadata.Pairs("quorate-connection-id", "7"))
-			}
+			stream.SetHeader(metadata.Pairs("quorate-connection-id", "7"))
 			stream.SendMsg(&wire.Topology{ClusterId: []byte("fake"), NodeId: node, Leader: f.leader, Members: f.members})
 			if watch.Hurried || !f.staggersForever {
 				elected = f.elected
@@ -127,8 +124,8 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 			if err := stream.RecvMsg(&request); err != nil {
 				return err
 			}
-			if request.Relayed && request.Replaces == 7 {
-				f.relayedProbes.Add(1)
+			if call.header("quorate-forward") != "" && request.Replaces == 7 {
+				f.replacingProbes.Add(1)
 			}
 			return stream.SendMsg(&wire.Empty{})
 		} else if method == "/quorate.proxy.v1.Proxy/RenewToken" {

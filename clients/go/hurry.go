@@ -53,8 +53,8 @@ func (t *topology) updateHurry() {
 		for _, r := range t.replicas {
 			t.startHurriedStream(r.conn)
 		}
-		if t.tunnel != nil {
-			t.startHurriedStream(t.tunnel.conn)
+		if t.detour != nil {
+			t.startHurriedStream(t.detour.conn)
 		}
 	}
 }

@@ -93,7 +93,7 @@ func TestTheWaitForTheStaggerCountsTowardsThePause(t *testing.T) {
 
 func TestALeaderIsNotProbedWhileItResumesTheSessions(t *testing.T) {
 	t.Parallel()
-	s := newScripted(t, Worker{TTL: 6 * time.Second}, withProbes, func(f *fake) { f.isLeaderSlow.Store(true) })
+	s := newScripted(t, Worker{TTL: 6 * time.Second}, func(f *fake) { f.isLeaderSlow.Store(true) })
 	s.receive()
 	s.send(&wire.JoinPoolResponse{KeptAlive: &wire.KeptAlive{ResumeWithinMs: 2000}})
 	s.order(wire.RunOrder_ACTION_RUN, "a")

@@ -9,7 +9,7 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-// A pathChooser chooses the path to one leader: direct, or through a replica that relays or forwards. The steps are
+// A pathChooser chooses the path to one leader: direct, or through a replica that forwards. The steps are
 // those of docs/internals/client-protocol.md.
 //
 // Another path takes over only if a new connection works there, and after that neither the old connection nor a new one
@@ -43,11 +43,11 @@ func (p *pathChooser) run() {
 	}
 }
 
-// waitForLateResponse returns false if the route changes first, or if the leader does not respond to probes.
+// waitForLateResponse returns false if the route changes first.
 func (p *pathChooser) waitForLateResponse(route *route, changed <-chan struct{}) bool {
 	select {
 	case <-route.overdue:
-		return route.link.id != 0
+		return true
 	case <-changed:
 	case <-p.ctx.Done():
 	}
@@ -170,23 +170,23 @@ func (p *pathChooser) use(conn *connection) {
 		return
 	}
 	if t.hadDirectPath.Load() {
-		slog.Warn("reaching the leader of Quorate through another replica", "leader", p.leader.Address, "relay", conn.address)
+		slog.Warn("reaching the leader of Quorate through another replica", "leader", p.leader.Address, "forwarder", conn.address)
 	}
-	tunnel := &replica{conn: conn, node: p.leader.NodeId}
-	t.tunnel = tunnel
+	detour := &replica{conn: conn, node: p.leader.NodeId}
+	t.detour = detour
 	t.reroute()
 	route := t.route
 	spawn(&t.watchers, func() {
 		ctx, cancel := context.WithCancel(p.ctx)
 		defer cancel()
-		go p.returnToDirectPath(ctx, tunnel)
-		t.lose(tunnel, t.watch(conn, tunnel))
+		go p.returnToDirectPath(ctx, detour)
+		t.lose(detour, t.watch(conn, detour))
 		route.cancel()
 		conn.close()
 	})
 }
 
-func (p *pathChooser) returnToDirectPath(ctx context.Context, tunnel *replica) {
+func (p *pathChooser) returnToDirectPath(ctx context.Context, detour *replica) {
 	for !p.directPathWorks(ctx) {
 		if ctx.Err() != nil {
 			return
@@ -195,10 +195,10 @@ func (p *pathChooser) returnToDirectPath(ctx context.Context, tunnel *replica) {
 	p.returns.Add(1)
 	t := p.topology
 	t.mu.Lock()
-	conn := tunnel.conn
-	if conn != nil && t.tunnel == tunnel && p.ctx.Err() == nil {
-		// The tunnel's route does not end yet, so that its calls can finish.
-		t.tunnel = nil
+	conn := detour.conn
+	if conn != nil && t.detour == detour && p.ctx.Err() == nil {
+		// The detour's route does not end yet, so that its calls can finish.
+		t.detour = nil
 		t.setRoute(nil)
 		t.reroute()
 	}

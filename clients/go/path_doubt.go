@@ -49,7 +49,7 @@ func (d doubt) findWitness(ctx context.Context, others []trial, backoff time.Dur
 	responding := make(chan *connection, len(others))
 	for _, other := range others {
 		go func() {
-			if other.shared.forwards && other.shared.probe(ctx, &wire.ProbePathRequest{}) {
+			if other.shared.probe(ctx, &wire.ProbePathRequest{}) {
 				responding <- other.shared
 			}
 		}()

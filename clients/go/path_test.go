@@ -1,12 +1,9 @@
 package quorate
 
 import (
-	"bufio"
 	"io"
 	"net"
-	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -14,23 +11,14 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-// front listens in place of a node. It relays to node 1 on request, and otherwise loses all from a large packet on.
-func (f *fake) front(node uint64, tunnels *atomic.Int32, mtu int) {
+// front listens in place of a node. It loses all from a large packet on.
+func (f *fake) front(node uint64, mtu int) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	equal(f.T, err, nil)
 	f.Cleanup(func() { listener.Close() })
 	serve := func(client net.Conn) {
 		defer client.Close()
-		reader, target := bufio.NewReader(client), node
-		if first, _ := reader.Peek(1); string(first) == "C" {
-			if request, err := http.ReadRequest(reader); err != nil || request.Host != "node-1.quorate.invalid:443" {
-				return
-			}
-			target = 1
-			tunnels.Add(1)
-			io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
-		}
-		server, err := net.Dial("tcp", f.listening[target-1])
+		server, err := net.Dial("tcp", f.listening[node-1])
 		if err != nil {
 			return
 		}
@@ -38,8 +26,8 @@ func (f *fake) front(node uint64, tunnels *atomic.Int32, mtu int) {
 		go io.Copy(client, server)
 		for packet := make([]byte, 1<<16); err == nil; {
 			var length int
-			if length, err = reader.Read(packet); length > mtu {
-				io.Copy(io.Discard, reader)
+			if length, err = client.Read(packet); length > mtu {
+				io.Copy(io.Discard, client)
 				return
 			}
 			server.Write(packet[:length])
@@ -54,12 +42,11 @@ func (f *fake) front(node uint64, tunnels *atomic.Int32, mtu int) {
 }
 
 func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
-	var tunnels atomic.Int32
 	f := newFake(t, Config{RequestIDs: true}, func(f *fake) {
-		f.relays, f.seed = true, 1
-		f.front(1, &tunnels, 1400)
-		f.front(2, &tunnels, 1<<16)
-		f.front(3, &tunnels, 1<<16)
+		f.seed = 1
+		f.front(1, 1400)
+		f.front(2, 1<<16)
+		f.front(3, 1<<16)
 	})
 	result := make(chan error, 1)
 	request := wrapperspb.String(strings.Repeat("x", 4000))
@@ -68,7 +55,7 @@ func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
 	for done := false; !done; {
 		select {
 		case attempt := <-f.arrivals:
-			equal(t, attempt.node, 1)
+			equal(t, attempt.node == 1 || attempt.header("quorate-forward") != "", true)
 			go func() {
 				if attempt.RecvMsg(&wrapperspb.StringValue{}) == nil {
 					attempt.respond(&wire.Empty{})
@@ -79,8 +66,7 @@ func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
 			done = true
 		}
 	}
-	equal(t, tunnels.Load() > 0, true)
-	equal(t, f.relayedProbes.Load() > 0, true)
+	equal(t, f.replacingProbes.Load() > 0, true)
 
 	f.elect(2, 2)
 	for route, changed := f.conn.topology.currentRoute(); route == nil || route.node != 2; route, changed = f.conn.topology.currentRoute() {

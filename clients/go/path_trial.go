@@ -51,7 +51,7 @@ func (p *pathChooser) otherPaths(route *route) []trial {
 	defer p.topology.mu.Unlock()
 	var direct, indirect []trial
 	for _, r := range p.topology.replicas {
-		if !r.conn.isReporting() || r.conn.id == 0 {
+		if !r.conn.isReporting() {
 			continue
 		}
 		found := trial{r.conn.path, r.conn}
@@ -90,31 +90,19 @@ func (p *pathChooser) openWithin(ctx context.Context, trial trial, replaces uint
 // open returns a connection to the leader once large packets have passed both ways, or else nil. The connection
 // outlives the context.
 func (p *pathChooser) open(ctx context.Context, trial trial, replaces uint64) *connection {
-	if trial.leader == 0 || trial.shared != nil {
-		return p.openOneWay(ctx, trial, false, replaces)
-	}
-	// A tunnel keeps TLS from end to end, but passes only proxies that copy bytes.
-	prefersTunnel := p.topology.hadDirectPath.Load()
-	if conn := p.openOneWay(ctx, trial, prefersTunnel, replaces); conn != nil {
-		return conn
-	}
-	return p.openOneWay(ctx, trial, !prefersTunnel, replaces)
-}
-
-func (p *pathChooser) openOneWay(ctx context.Context, trial trial, isTunnel bool, replaces uint64) *connection {
 	if ctx.Err() != nil {
 		return nil
 	}
 	lifetime, cancel := context.WithCancel(p.ctx)
 	detach := context.AfterFunc(ctx, cancel)
-	conn, err := p.connect(lifetime, trial, isTunnel)
+	conn, err := p.connect(lifetime, trial)
 	if err != nil {
 		detach()
 		cancel()
 		return nil
 	}
-	conn.leader, conn.disconnect = trial.leader, cancel
-	request := &wire.ProbePathRequest{Padding: make([]byte, paddingBytes), Relayed: isTunnel, Replaces: replaces}
+	conn.disconnect = cancel
+	request := &wire.ProbePathRequest{Padding: make([]byte, paddingBytes), Replaces: replaces}
 	works := p.reachLeader(lifetime, conn) && conn.probe(toNode(ctx, p.leader.NodeId), request)
 	if !detach() || !works {
 		// Closing a stalled connection can take seconds.
@@ -124,17 +112,11 @@ func (p *pathChooser) openOneWay(ctx context.Context, trial trial, isTunnel bool
 	return conn
 }
 
-func (p *pathChooser) connect(ctx context.Context, trial trial, isTunnel bool) (*connection, error) {
+func (p *pathChooser) connect(ctx context.Context, trial trial) (*connection, error) {
 	if owner := trial.shared; owner != nil {
-		return &connection{ClientConn: owner.ClientConn, path: trial.path, forwards: owner.forwards, owner: owner}, nil
-	}
-	if !isTunnel {
-		trial.leader = 0
+		return &connection{ClientConn: owner.ClientConn, path: trial.path, owner: owner}, nil
 	}
 	dialer := p.topology.dialer(trial.path)
-	if isTunnel {
-		dialer.authority = p.leader.Address
-	}
 	return dialer.connect(ctx)
 }
 
@@ -151,6 +133,6 @@ func (p *pathChooser) reachLeader(ctx context.Context, conn *connection) bool {
 		conn.stopReports()
 	}
 	conn.firstReport = &wire.Topology{}
-	return conn.forwards && conn.openWatch(toNode(ctx, p.leader.NodeId)) == nil &&
+	return conn.openWatch(toNode(ctx, p.leader.NodeId)) == nil &&
 		conn.firstReport.NodeId == p.leader.NodeId && p.topology.learnLeader(conn.firstReport)
 }

@@ -9,10 +9,6 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-func withProbes(f *fake) {
-	f.relays, f.forwards = true, true
-}
-
 func (s *scripted) nextReport() *wire.RunReport {
 	for {
 		if report := s.receive().Report; report != nil {
@@ -23,7 +19,7 @@ func (s *scripted) nextReport() *wire.RunReport {
 
 func TestASlowLeaderCausesNoDialAndNoCancel(t *testing.T) {
 	t.Parallel()
-	s := newScripted(t, Worker{TTL: 3 * time.Second}, withProbes, func(f *fake) { f.isLeaderSlow.Store(true) })
+	s := newScripted(t, Worker{TTL: 3 * time.Second}, func(f *fake) { f.isLeaderSlow.Store(true) })
 	// One probe goes to the leader, and one through each follower.
 	for s.heldProbes.Load() < 3 {
 		equal(t, s.receive().KeepAlive != nil, true)
@@ -38,7 +34,7 @@ func TestASlowLeaderCausesNoDialAndNoCancel(t *testing.T) {
 
 func TestOrdersKeepTheStreamAndKeepalivesNeedNoResponse(t *testing.T) {
 	t.Parallel()
-	s := newScripted(t, Worker{TTL: 6 * time.Second}, withProbes)
+	s := newScripted(t, Worker{TTL: 6 * time.Second})
 	for range 4 {
 		equal(t, s.receive().KeepAlive != nil, true)
 		s.order(wire.RunOrder_ACTION_FORGET, "a")
@@ -48,7 +44,7 @@ func TestOrdersKeepTheStreamAndKeepalivesNeedNoResponse(t *testing.T) {
 
 func TestASilentStreamWorksUntilItsReplacementIsOpen(t *testing.T) {
 	t.Parallel()
-	s := newScripted(t, Worker{TTL: 6 * time.Second}, withProbes)
+	s := newScripted(t, Worker{TTL: 6 * time.Second})
 	s.at(1).fail(codes.Unavailable, "not-executed")
 	old, replacement := s.stream, s.at(1)
 	s.order(wire.RunOrder_ACTION_RUN, "a")
@@ -66,7 +62,7 @@ func TestASilentStreamWorksUntilItsReplacementIsOpen(t *testing.T) {
 
 func TestAReplacementOutlastsTheOldStream(t *testing.T) {
 	t.Parallel()
-	s := newScripted(t, Worker{TTL: 6 * time.Second}, withProbes)
+	s := newScripted(t, Worker{TTL: 6 * time.Second})
 	replacement := s.at(1)
 	s.stream.respond(&wire.JoinPoolResponse{Closed: &wire.SessionClosed{}})
 	s.awaitState(WorkerState{})

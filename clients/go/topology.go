@@ -64,7 +64,7 @@ type topology struct {
 	// Closed and replaced when the route changes.
 	routed chan struct{}
 	// The leader as it is reached through another replica. While it responds, it has the route.
-	tunnel *replica
+	detour *replica
 	// Stops the leader's pathChooser.
 	stopChoosing context.CancelFunc
 	// Whether any member has ever responded at an address of its own. If not, the client waits for that only once.
@@ -97,11 +97,7 @@ func (t *topology) close() {
 }
 
 func (t *topology) dialer(path path) dialer {
-	transport := t.transport
-	if path.leader != 0 {
-		transport = tunnelCredentials{transport, path.leader}
-	}
-	options := append([]grpc.DialOption{grpc.WithTransportCredentials(transport)}, t.options...)
+	options := append([]grpc.DialOption{grpc.WithTransportCredentials(t.transport)}, t.options...)
 	return dialer{path: path, options: options, lookup: net.DefaultResolver.LookupHost}
 }
 
@@ -243,8 +239,8 @@ func (t *topology) reroute() {
 			found = r
 		}
 	}
-	if leads(t.tunnel) {
-		found = t.tunnel
+	if leads(t.detour) {
+		found = t.detour
 	}
 	if isRouted(found) {
 		return

@@ -7,10 +7,9 @@ import grpc
 from grpc import StatusCode as Code
 from quorate.v1.cluster_pb2 import MemberInfo, Topology, WatchTopologyRequest
 from quorate.v1.error_pb2 import LeaderHint
+from quorate.v1.path_pb2 import ProbePathRequest
 
 from quorate_worker import LeaderChannel
-
-WITH_PROBES = (("quorate-connection-id", "7"), ("quorate-forwards", "1"))
 
 
 class Arrival:
@@ -38,7 +37,7 @@ class Routes(grpc.GenericRpcHandler):
             return None
         if details.method.endswith("/JoinPool"):
             return grpc.stream_stream_rpc_method_handler(partial(self.fake.serve, self.node))
-        if details.method.endswith("/Probe") and self.fake.headers == WITH_PROBES:
+        if details.method.endswith("/Probe"):
             return grpc.unary_unary_rpc_method_handler(self.fake.probe)
         serve = self.fake.watch if details.method.endswith("/WatchTopology") else self.fake.serve
         return grpc.unary_stream_rpc_method_handler(partial(serve, self.node))
@@ -49,8 +48,8 @@ class Fake:
         self.arrivals, self.elected, self.cluster_id = asyncio.Queue(), asyncio.Event(), b"fake"
         self.servers = {node: grpc.aio.server(handlers=[Routes(self, node)]) for node in (1, 2, 3)}
         self.addresses = {n: f"127.0.0.1:{s.add_insecure_port('127.0.0.1:0')}" for n, s in self.servers.items()}
-        # Those of a topology stream.
-        self.headers = ()
+        # The connection that each forwarded probe has named for replacement.
+        self.replaced = set()
         # The ordinary topology streams so far: one for each connection. Then the hurried ones that are open.
         self.watches = self.hurried_watches = 0
         # Whether only hurried streams name a new leader.
@@ -64,10 +63,12 @@ class Fake:
         self.elected.set()
         self.elected = asyncio.Event()
 
-    async def probe(self, _, context):
-        if self.is_leader_slow and "quorate-forward" in dict(context.invocation_metadata()):
-            self.held_probes += 1
-            await asyncio.Future()
+    async def probe(self, request, context):
+        if "quorate-forward" in dict(context.invocation_metadata()):
+            self.replaced.add(ProbePathRequest.FromString(request).replaces)
+            if self.is_leader_slow:
+                self.held_probes += 1
+                await asyncio.Future()
         return b""
 
     async def watch(self, node, request, context):
@@ -81,7 +82,9 @@ class Fake:
 
     async def report(self, node, context, is_hurried):
         members = [MemberInfo(client_address=address) for address in self.addresses.values()]
-        await context.send_initial_metadata(self.headers)
+        await context.send_initial_metadata([("quorate-connection-id", "7")])
+        # The named node serves a forwarded stream.
+        node = int(dict(context.invocation_metadata()).get("quorate-forward", node))
         while elected := self.elected:
             report = Topology(cluster_id=self.cluster_id, node_id=node, leader=self.leader, members=members)
             await context.write(report.SerializeToString())
@@ -104,10 +107,9 @@ class Fake:
         (await self.at(node)).fail(Code.FAILED_PRECONDITION, outcome="not-executed", **leader)
 
 
-def with_channel(headers=(), **options):
+def with_channel(**options):
     async def run(test):
         fake = Fake()
-        fake.headers = headers
         for server in fake.servers.values():
             await server.start()
         try:

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 
 from fake_cluster import Fake
-from quorate.v1.path_pb2 import ProbePathRequest
 
 from quorate_worker import LeaderChannel
 
@@ -19,17 +18,11 @@ async def copy(reader, writer, mtu):
             pass
 
 
-async def start_front(own, leader, mtu):
-    """Listens in place of a replica, and relays to the leader on request."""
+async def start_front(own, mtu):
+    """Listens in place of a replica, and loses all from a large packet on."""
 
     async def serve(from_client, to_client):
-        target, first = own, await from_client.read(1)
-        if first == b"C":
-            assert (await from_client.readuntil(b"\r\n\r\n")).startswith(b"ONNECT node-1.quorate.invalid:443 ")
-            to_client.write(b"HTTP/1.1 200 OK\r\n\r\n")
-            target, first = leader, b""
-        from_server, to_server = await asyncio.open_connection(*target.split(":"))
-        to_server.write(first)
+        from_server, to_server = await asyncio.open_connection(*own.split(":"))
         await asyncio.gather(copy(from_client, to_server, mtu), copy(from_server, to_client, 65536))
 
     return await asyncio.start_server(serve, "127.0.0.1")
@@ -38,21 +31,21 @@ async def start_front(own, leader, mtu):
 def test_a_call_that_stalls_at_the_leader_is_resent_through_another_replica():
     async def run():
         fake = Fake()
-        fake.headers, own = (("quorate-connection-id", "7"),), dict(fake.addresses)
+        own = dict(fake.addresses)
         async with asyncio.timeout(60), contextlib.AsyncExitStack() as stack:
             for node, server in fake.servers.items():
                 await server.start()
                 stack.push_async_callback(server.stop, None)
-                front = await start_front(own[node], own[1], MTU if node == 1 else 65536)
+                front = await start_front(own[node], MTU if node == 1 else 65536)
                 stack.callback(front.close)
                 fake.addresses[node] = f"127.0.0.1:{front.sockets[0].getsockname()[1]}"
             fake.elect(1, 1)
             channel = await stack.enter_async_context(LeaderChannel(fake.addresses[1], request_ids=True))
             call = channel.unary_unary("/jobs.Jobs/Submit")(bytes(2 * MTU))
-            while len((arrival := await fake.at(1)).request) != 2 * MTU:
-                probe = ProbePathRequest.FromString(arrival.request)
-                assert (probe.relayed, probe.replaces) == (True, 7)
-                await arrival.respond(b"")
+            while len((arrival := await fake.arrivals.get()).request or b"") != 2 * MTU:
+                pass
+            assert arrival.node != 1 and "quorate-forward" in arrival.headers
+            assert 7 in fake.replaced
             await arrival.respond(b"done")
             assert await call == b"done"
 

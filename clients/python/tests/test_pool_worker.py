@@ -5,7 +5,7 @@ import contextlib
 import logging
 
 import pytest
-from fake_cluster import WITH_PROBES, with_channel
+from fake_cluster import with_channel
 from quorate.v1.pool_pb2 import JoinPoolRequest, JoinPoolResponse, RunOrder, RunReport
 
 from quorate_worker import PoolWorker, StopTimeout, WorkerState
@@ -126,7 +126,7 @@ async def running_worker(channel, ttl):
     await asyncio.gather(running, return_exceptions=True)
 
 
-@with_channel(WITH_PROBES)
+@with_channel()
 async def test_orders_keep_the_stream_and_keepalives_need_no_response(fake, channel):
     async with running_worker(channel, ttl=4):
         leader = await Leader().accept(fake)
@@ -136,7 +136,7 @@ async def test_orders_keep_the_stream_and_keepalives_need_no_response(fake, chan
         assert fake.arrivals.empty()
 
 
-@with_channel(WITH_PROBES)
+@with_channel()
 async def test_a_slow_leader_causes_no_dial_and_no_cancel(fake, channel):
     fake.is_leader_slow = True
     await until(lambda: len(channel._topology.connections()) == 3)
@@ -149,7 +149,7 @@ async def test_a_slow_leader_causes_no_dial_and_no_cancel(fake, channel):
         assert fake.watches == watches and fake.arrivals.empty()
 
 
-@with_channel(WITH_PROBES)
+@with_channel()
 async def test_a_silent_stream_works_until_its_replacement_is_open(fake, channel):
     async with running_worker(channel, ttl=3) as worker:
         old = await Leader().open(stream := await fake.at(1))
@@ -164,7 +164,7 @@ async def test_a_silent_stream_works_until_its_replacement_is_open(fake, channel
         assert worker.state.connected
 
 
-@with_channel(WITH_PROBES)
+@with_channel()
 async def test_a_replacement_outlasts_the_old_stream(fake, channel):
     async with running_worker(channel, ttl=3) as worker:
         await Leader().open(stream := await fake.at(1))

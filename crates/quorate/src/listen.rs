@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, incoming};
 use quorate_replica::{Listeners, MemberConfig};
-use quorate_server::{Relay, divert_tunnels};
 use quorate_types::{Member, MemberName};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -160,7 +159,6 @@ pub(crate) async fn listen(
     peer_network: &Arc<dyn Network>,
     network: &dyn Network,
     tls: &LoadedTls,
-    relay: &Relay,
     addresses: &ListenAddresses,
     config: &MemberConfig,
 ) -> Result<OpenPorts, StartError> {
@@ -201,14 +199,9 @@ pub(crate) async fn listen(
 
     let [clients, plaintext] = addresses.client_addresses(config);
     let clients = open(network, Port::Clients, &clients, wildcard).await?;
-    let with_tls = |listener| tls.client_listener(divert_tunnels(listener, relay, tls.covers_clients()));
+    let with_tls = |listener| tls.client_listener(listener);
     let mut clients = Vec::from_iter(clients.into_iter().map(with_tls));
-    let plaintext = open(network, Port::Clients, &plaintext, wildcard).await?;
-    clients.extend(
-        plaintext
-            .into_iter()
-            .map(|listener| divert_tunnels(listener, relay, false)),
-    );
+    clients.extend(open(network, Port::Clients, &plaintext, wildcard).await?);
     let operators = open(
         network,
         Port::Clients,
@@ -463,8 +456,7 @@ mod tests {
                 ..ListenAddresses::default()
             };
             let tls = TlsSettings::default().load(&config, None).unwrap();
-            let relay = Relay::new(network.clone());
-            listen(&peer_network, &*network, &tls, &relay, &local, &config)
+            listen(&peer_network, &*network, &tls, &local, &config)
                 .await
                 .unwrap();
             let bound = network.addresses.lock().unwrap().join(" ");

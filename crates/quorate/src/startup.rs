@@ -191,7 +191,6 @@ impl StartOptions {
         let fast_closing_network = self.network.first_to_end();
         let transport = fast_closing_network.unwrap_or_else(|| Arc::clone(&self.network));
         let peer_network = tls.peer_network(transport);
-        let relay = quorate_server::Relay::new(Arc::clone(&self.network));
         let OpenPorts {
             replica: listeners,
             clients,
@@ -199,15 +198,7 @@ impl StartOptions {
             is_exposed,
             http,
             members,
-        } = listen::listen(
-            &peer_network,
-            &*self.network,
-            &tls,
-            &relay,
-            &self.listen,
-            &own_config,
-        )
-        .await?;
+        } = listen::listen(&peer_network, &*self.network, &tls, &self.listen, &own_config).await?;
         let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
         let operator_address = operators
             .as_ref()
@@ -271,7 +262,6 @@ impl StartOptions {
             requires_client_auth,
             is_login_required,
             logins: None,
-            relay,
             program: hooks,
         };
         let replica = Replica::start(

@@ -154,10 +154,6 @@ impl LoadedTls {
         }
     }
 
-    pub(crate) fn covers_clients(&self) -> bool {
-        matches!(self.scheme(), Scheme::Https | Scheme::HttpsForClients)
-    }
-
     pub(crate) fn scheme(&self) -> Scheme {
         match (&self.clients, &self.replica) {
             (None, None) => Scheme::Http,

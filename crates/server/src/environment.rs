@@ -7,7 +7,6 @@ use quorate_machine::StateImage;
 use quorate_types::Histogram;
 
 use crate::admission::Logins;
-use crate::relay::Relay;
 use crate::requests::RequestLog;
 
 /// Returns whether the worker session with this id has an open stream to this replica.
@@ -31,8 +30,6 @@ pub struct Environment {
     pub is_login_required: bool,
     /// `None` if the replica is not closed and has no built-in logins.
     pub logins: Option<Arc<dyn Logins>>,
-    /// The relay to which the client port diverts tunnels.
-    pub relay: Relay,
     /// Gets the record of each request.
     pub requests: Arc<RequestLog>,
     /// What the embedding program adds.

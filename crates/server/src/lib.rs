@@ -8,7 +8,6 @@
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.
 //! - `audience` separates workers from operators, by the classes of methods in `access`.
 //! - `admission` requires a login at a closed replica, by the same classes.
-//! - `divert` detects a request for a tunnel to the leader, and `relay` serves it.
 //! - `forwarding` passes a call on to the replica that its header names.
 //! - `requests` logs slow and audited requests, and counts those of each client.
 //! - `http` has the HTTP endpoints and etcd's JSON gateway.
@@ -23,7 +22,6 @@ pub mod cluster_status;
 mod connection_end;
 mod console;
 mod descriptors;
-mod divert;
 mod environment;
 mod forwarding;
 mod forwarding_permits;
@@ -34,7 +32,6 @@ mod lifecycle;
 pub mod limits;
 mod metrics;
 mod preface;
-mod relay;
 mod requests;
 mod server;
 pub mod status_message;
@@ -46,13 +43,11 @@ pub use access::WorkersOnly;
 pub use admission::Logins;
 pub use console::report::program_report_of;
 pub use descriptors::check_descriptors;
-pub use divert::divert_tunnels;
 pub use environment::{Environment, ProgramHooks, SessionStreamLookup};
 pub use forwarding::{Forwarder, FromProgram};
 pub use keepalive::Keepalive;
 pub use lifecycle::Lifecycle;
 pub use metrics::family as metric_family;
 pub use preface::{DetectedStream, Protocol, detect_protocol};
-pub use relay::Relay;
 pub use requests::{Replacement, RequestLog, RequestLogSettings, traceparent};
 pub use server::{Listeners, Options, Server, Services};

@@ -9,15 +9,6 @@ pub(crate) const OPERATOR_CONNECTIONS_RESERVED: usize = 256;
 /// File descriptors reserved for the log, snapshots and peers, which client connections cannot use. At most
 /// half of RLIMIT_NOFILE is reserved. The log keeps one file open for every 8 MiB.
 pub const RESERVED_FILES: usize = 1_024;
-/// The maximum number of connections that are relayed to the leader. Each counts as two client connections,
-/// and together they take at most half of those.
-pub const TUNNELS_MAX: usize = 4_096;
-/// The maximum size of a request for a tunnel.
-pub const TUNNEL_REQUEST_BYTES_MAX: usize = 4_096;
-/// How long a relay tries to connect to its leader.
-pub const TUNNEL_DIAL_TIMEOUT: Duration = Duration::from_secs(20);
-/// A tunnel outlasts a change of leader by this long, so that the old leader's last responses arrive.
-pub const TUNNEL_LINGER: Duration = Duration::from_millis(250);
 /// The maximum number of calls and streams that a replica forwards at once; further ones are rejected as overloaded.
 pub const FORWARDED_CALLS_MAX: u32 = 16_384;
 /// The memory budget for the requests of those calls that wait for a leader or a connection. It equals that of writes.

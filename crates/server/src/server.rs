@@ -144,13 +144,6 @@ impl Server {
         tasks.spawn(async move { requests.run(&logged, stop).await });
         let limits = ConnectionLimits::for_open_file_limit(open_files_max());
         let permits = Arc::new(Semaphore::new(limits.clients));
-        let relay = &environment.relay;
-        relay.start(
-            replica.clone(),
-            Arc::clone(&permits),
-            tasks.clone(),
-            stopping.clone(),
-        );
         let environment = Arc::new(environment);
         let (console, console_task) = Console::new(ConsoleSources {
             replica: replica.clone(),
@@ -324,7 +317,7 @@ impl ConnectionHandler {
         let Some((ended, was_shut_down)) = ended else {
             return;
         };
-        // A relay closes its connections when it stops, so their end says nothing about the client.
+        // A replica of 0.9.0 closes its tunnels when it stops, so their end says nothing about the client.
         let is_by_server = was_shut_down || self.draining.is_cancelled() || served.connection().is_relayed();
         // Publish why the connection ended, so that services can tell a client's crash from a shutdown.
         served.report_end(classify(recorder.end(), (&ended).into(), is_by_server));

@@ -19,7 +19,7 @@ from .headers import of_process
 # An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
 # may have a new address.
 ATTEMPT_INTERVAL_SECONDS, ATTEMPTS = 5, 4
-# Enough for the largest page of a listing, also from older replicas.
+# Enough for the largest page of a listing.
 RESPONSE_BYTES_MAX = 64 << 20
 Options = Sequence[tuple[str, int | str]]
 FAILURES = (grpc.aio.AioRpcError, OSError, ValueError)
@@ -34,14 +34,12 @@ class Connection:
     channel: grpc.aio.Channel
     reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]"
     first_report: Topology
-    # The replica's id for the connection, or 0 if its release neither relays nor responds to probes.
+    # The replica's id for the connection.
     id: int = 0
     # The address that was dialed, whether that avoided the web proxy, and whether another replica is on the path.
     address: str = ""
     direct: bool = False
-    relayed: bool = False
-    # Whether the replica's release forwards calls.
-    forwards: bool = False
+    is_detour: bool = False
     # The channel belongs to another connection.
     shared: bool = False
     # The times of the last report, and of the last message of any call.
@@ -130,10 +128,8 @@ async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str]) -> C
         first_report = await _read_report(reports)
         headers = await reports.initial_metadata()
     connection_id = int(headers.get("quorate-connection-id") or 0)
-    forwards, is_operator_port = bool(headers.get("quorate-forwards")), bool(headers.get("quorate-operator-port"))
-    return Connection(
-        channel, reports, first_report, connection_id, forwards=forwards, is_operator_port=is_operator_port
-    )
+    is_operator_port = bool(headers.get("quorate-operator-port"))
+    return Connection(channel, reports, first_report, connection_id, is_operator_port=is_operator_port)
 
 
 async def _read_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:

@@ -35,11 +35,10 @@ class Paths:
             await overdue.wait()
             overdue.clear()
             began = time.monotonic()
-            if current.id:
-                doubt = Doubt(leader_id, current, began)
-                with contextlib.suppress(TimeoutError):
-                    async with until(partial(doubt.confirm, current)):
-                        return await self._resolve(doubt)
+            doubt = Doubt(leader_id, current, began)
+            with contextlib.suppress(TimeoutError):
+                async with until(partial(doubt.confirm, current)):
+                    return await self._resolve(doubt)
             # The slower the leader is, the fewer probes it gets.
             await asyncio.sleep(min(max(8 * (time.monotonic() - began), timers.PROBE_AFTER), timers.PROBE_PAUSE_MAX))
 
@@ -152,7 +151,7 @@ class Paths:
 
     def _other_paths(self, current: Connection | None) -> list[Connection]:
         """The direct path comes first, and the others in random order."""
-        paths = [path for path in self._replicas.connections() if path.id]
+        paths = self._replicas.connections()
         if current:
             paths = [path for path in paths if not self._is_same(path, current)]
         return sorted(paths, key=lambda path: (not self._trials.is_direct(path), random.random()))

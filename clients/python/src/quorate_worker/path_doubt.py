@@ -48,7 +48,7 @@ class Doubt:
                         forwarded.append(asyncio.create_task(forward(other)))
                         await first_of(forwarded[-1], seconds=timers.WITNESS_INTERVAL)
 
-        asking = [asyncio.create_task(ask(other)) for other in others if other.forwards]
+        asking = [asyncio.create_task(ask(other)) for other in others]
         backing_off = asyncio.create_task(sleep_patiently(backoff))
         try:
             async with asyncio.timeout(timers.REPORT_TIMEOUT):

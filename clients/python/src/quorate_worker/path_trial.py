@@ -1,6 +1,5 @@
-"""Tries one path to the leader: direct, through a tunnel, or through a replica that forwards. See path.proto."""
+"""Tries one path to the leader: direct, or through a replica that forwards. See path.proto."""
 
-import contextlib
 from typing import Protocol
 
 from quorate.v1.cluster_pb2 import Topology
@@ -8,7 +7,7 @@ from quorate.v1.error_pb2 import LeaderHint
 from quorate.v1.path_pb2 import ProbePathRequest
 
 from .config import Tls
-from .dial import FAILURES, Connection, Dialer, Options, open_watch
+from .dial import Connection, Dialer, Options, open_watch
 from .headers import to_node
 
 # More than a jumbo frame.
@@ -36,17 +35,23 @@ class Trials:
         self.leader, self._tls, self._options, self._replicas = leader, tls, options, replicas
 
     def is_direct(self, path: Connection) -> bool:
-        return not path.relayed and path.first_report.node_id == self.leader.node_id
+        return not path.is_detour and path.first_report.node_id == self.leader.node_id
 
     async def open(self, path: Connection, replaces: int = 0) -> Connection:
         """Returns a new connection to the leader, once large packets have passed both ways."""
-        if self.is_direct(path):
-            return await self._dial(path, False, replaces)
-        # A tunnel keeps TLS from end to end, but passes only proxies that copy bytes.
-        prefers_tunnel = self._replicas.had_direct_path
-        with contextlib.suppress(*FAILURES):
-            return await self._dial(path, prefers_tunnel, replaces)
-        return await self._dial(path, not prefers_tunnel, replaces)
+        dialer = Dialer(path.address, self._tls, self._options)
+        dialer.direct = path.direct
+        connection = await dialer.connect()
+        try:
+            if connection.first_report.node_id != self.leader.node_id:
+                # The client's only other connection may lead to a frozen leader.
+                self._replicas.learn_leader(connection.first_report)
+                connection.reports.cancel()
+                connection = await self._forward(connection)
+            return await self._verify(connection, path, ProbePathRequest(replaces=replaces))
+        except BaseException:
+            await connection.close()
+            raise
 
     async def share(self, path: Connection) -> Connection:
         """Like `open`, over the channel of `path` itself."""
@@ -58,24 +63,7 @@ class Trials:
             await connection.close()
             raise
 
-    async def _dial(self, path: Connection, is_tunnel: bool, replaces: int) -> Connection:
-        dialer = self._tunnel_dialer(path.address) if is_tunnel else Dialer(path.address, self._tls, self._options)
-        dialer.direct = path.direct
-        connection = await dialer.connect()
-        try:
-            if connection.first_report.node_id != self.leader.node_id:
-                # The client's only other connection may lead to a frozen leader.
-                self._replicas.learn_leader(connection.first_report)
-                connection.reports.cancel()
-                connection = await self._forward(connection)
-            return await self._verify(connection, path, ProbePathRequest(relayed=is_tunnel, replaces=replaces))
-        except BaseException:
-            await connection.close()
-            raise
-
     async def _forward(self, first: Connection) -> Connection:
-        if not first.forwards:
-            raise ValueError("another replica responds")
         connection = await open_watch(first.channel, to_node(self.leader.node_id))
         connection.direct = first.direct
         return connection
@@ -86,12 +74,5 @@ class Trials:
             raise ValueError("another replica responds")
         request.padding = _PADDING
         await connection.probe(request, to_node(self.leader.node_id))
-        connection.address, connection.relayed = path.address, not self.is_direct(path)
+        connection.address, connection.is_detour = path.address, not self.is_direct(path)
         return connection
-
-    def _tunnel_dialer(self, relay: str) -> Dialer:
-        options = dict(self._options)
-        # TLS verifies the authority.
-        options.setdefault("grpc.default_authority", options.get("grpc.ssl_target_name_override", self.leader.address))
-        options |= {"grpc.http_proxy": f"http://{relay}", "grpc.enable_http_proxy": 1}
-        return Dialer(f"node-{self.leader.node_id}.quorate.invalid:443", self._tls, list(options.items()))

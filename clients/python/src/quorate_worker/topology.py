@@ -123,7 +123,7 @@ class Topology:
         self._leader = LeaderHint()
         self._warned_at = 0.0
         # The leader as it is reached through another replica. While it responds, it has the route.
-        self._tunnel = Replica()
+        self._detour = Replica()
         # The tasks that choose the path to the leader. Those of former leaders are cancelled.
         self._choosers: set[asyncio.Task[None]] = set()
         self.hurry = Hurry(self._open_connections, self.learn_leader)
@@ -186,15 +186,15 @@ class Topology:
         self._reroute()
 
     def _open_connections(self) -> list[Connection]:
-        replicas = () if self.closed else (self._tunnel, *self._replicas.values())
+        replicas = () if self.closed else (self._detour, *self._replicas.values())
         return [each.connection for each in replicas if each.connection]
 
     def _reroute(self) -> None:
         # By node id, because a seed may be the only address at which this client can reach the leader.
         node_id = self._leader.node_id
         found = [each.connection for each in self._replicas.values() if each.connection and each.node_id == node_id]
-        if self._tunnel.connection and self._tunnel.node_id == node_id:
-            found = [self._tunnel.connection]
+        if self._detour.connection and self._detour.node_id == node_id:
+            found = [self._detour.connection]
         if self.route and (self.route.node_id != node_id or self.route.connection not in found):
             self._set_route(None)
         if found and not self.route and not self.closed:
@@ -231,40 +231,40 @@ class Topology:
         current, overdue = (route.connection, route.overdue) if route else (None, asyncio.Event())
         while True:
             found = await paths.replacement(current, overdue)
-            if found.relayed:
-                tasks.create_task(self._keep_tunnel(paths, found))
+            if found.is_detour:
+                tasks.create_task(self._keep_detour(paths, found))
             else:
                 # The leader's own address has a connection already.
                 await found.close()
             # The stalled channel may be shared.
-            for replica in (self._tunnel, *self._replicas.values()):
+            for replica in (self._detour, *self._replicas.values()):
                 if current and replica.uses(current.channel):
                     replica.disconnect()
             await asyncio.sleep(timers.PROBE_AFTER)
 
-    async def _keep_tunnel(self, paths: Paths, connection: Connection) -> None:
+    async def _keep_detour(self, paths: Paths, connection: Connection) -> None:
         if connection.shared and not any(each.uses(connection.channel) for each in self._replicas.values()):
             return
         if self.had_direct_path:
             log.warning("reaching the leader at %s through %s", self._leader.address, connection.address)
-        tunnel = self._tunnel = Replica()
-        returning = asyncio.create_task(self._return_to_direct_path(paths, tunnel))
+        detour = self._detour = Replica()
+        returning = asyncio.create_task(self._return_to_direct_path(paths, detour))
         try:
-            await self._watch(connection, tunnel)
+            await self._watch(connection, detour)
         except FAILURES:
             log.info("the connection through %s has ended", connection.address)
         finally:
             returning.cancel()
 
-    async def _return_to_direct_path(self, paths: Paths, tunnel: Replica) -> None:
+    async def _return_to_direct_path(self, paths: Paths, detour: Replica) -> None:
         await paths.wait_for_direct_path()
-        if self.route and self.route.connection is tunnel.connection:
-            # The tunnel's route does not end yet, so that its calls can finish.
-            tunnel.draining, self.route, self._tunnel = self.route, None, Replica()
+        if self.route and self.route.connection is detour.connection:
+            # The detour's route does not end yet, so that its calls can finish.
+            detour.draining, self.route, self._detour = self.route, None, Replica()
             self._set_route(None)
             self._reroute()
             await asyncio.sleep(timers.DRAIN)
-        tunnel.disconnect()
+        detour.disconnect()
 
     def _add(self, address: str) -> Replica:
         if address not in self._replicas:
@@ -299,9 +299,9 @@ class Topology:
 
     def _lose(self, replica: Replica) -> None:
         connection, replica.connection = replica.connection, None
-        if connection and not connection.shared and self._tunnel.uses(connection.channel):
-            self._tunnel.disconnect()
-            self._tunnel.connection = None
+        if connection and not connection.shared and self._detour.uses(connection.channel):
+            self._detour.disconnect()
+            self._detour.connection = None
         self._reroute()
         if replica.draining:
             replica.draining.end()
@@ -327,7 +327,7 @@ class Topology:
         replica.connection, replica.node_id, replica.state = connection, report.node_id, "responds"
         members = [member.client_address for member in report.members]
         # Members that share an address advertise that of a load balancer.
-        self.had_direct_path |= not connection.relayed and members.count(connection.address) == 1
+        self.had_direct_path |= not connection.is_detour and members.count(connection.address) == 1
         self._stays_at_seeds |= connection.is_operator_port
         self.follow(report.leader)
         self.hurry.update()

@@ -41,7 +41,7 @@ pub(crate) struct Router {
     views: watch::Receiver<Arc<TopologyView>>,
     target: Target,
     /// The leader version and the connection id of the last attempt at the leader that failed. A new path is
-    /// tried at once, because the other replica that would be asked instead may be the relay that has failed.
+    /// tried at once, because the other replica that would be asked instead may be the forwarder that has failed.
     failed_leader: Option<(u64, u64)>,
     /// The replica of the last attempt that was not addressed to the cached leader.
     last_tried: Option<NodeId>,

@@ -22,11 +22,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A connection is pinged only once a report is overdue: with tens of thousands of connections, pings of healthy ones
 /// would keep both ends busy.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A `WatchTopology` response header of the replicas that relay.
+/// A `WatchTopology` response header.
 const CONNECTION_ID_HEADER: &str = "quorate-connection-id";
-/// The same for the replicas that forward.
-const FORWARDS_HEADER: &str = "quorate-forwards";
-/// The same for a replica's address for operators.
+/// A `WatchTopology` response header of a replica's address for operators.
 const OPERATOR_PORT_HEADER: &str = "quorate-operator-port";
 /// Why a connection is left whose streams may continue.
 pub(super) const RETIRED: &str = "takes no new requests on its connection";
@@ -76,9 +74,6 @@ impl Connection {
 
     /// Reaches `node` over the connection of `link`, whose replica forwards the calls.
     pub(super) async fn forwarded(topology: &Topology, link: Link, node: NodeId) -> Result<Self, String> {
-        if !link.forwards {
-            return Err("another replica responds".to_owned());
-        }
         let transport = link.transport.to_node(node);
         Self::start_reports(
             topology,
@@ -118,8 +113,9 @@ impl Connection {
                 link: Link {
                     address,
                     id: topology.next_connection_id(),
-                    id_at_replica: id_at_replica.and_then(|id| id.to_str().ok()?.parse().ok()),
-                    forwards: headers.contains_key(FORWARDS_HEADER),
+                    id_at_replica: id_at_replica
+                        .and_then(|id| id.to_str().ok()?.parse().ok())
+                        .unwrap_or(0),
                     is_detour: false,
                     reported_leader: None,
                     transport,

@@ -19,7 +19,6 @@ mod report;
 mod rotation;
 mod state;
 mod tracker;
-mod tunnel;
 mod witness;
 
 use std::collections::BTreeMap;
@@ -32,7 +31,6 @@ use tokio::task::{AbortHandle, JoinSet};
 use ip_fallback::IpFallbackNetwork;
 pub(crate) use leader_probe::LATE_THRESHOLD;
 use path::keep_path;
-use path_trial::Networks;
 pub use report::Leader;
 pub(crate) use state::{Route, Topology, TopologyView, wait_until_closed};
 
@@ -46,18 +44,17 @@ pub(crate) async fn maintain_connections(
     plain: Arc<dyn Network>,
     tls: Option<ClientTls>,
 ) {
-    let direct = Arc::new(IpFallbackNetwork {
+    let network: Arc<dyn Network> = Arc::new(IpFallbackNetwork {
         topology: Arc::downgrade(&topology),
-        inner: match &tls {
-            Some(tls) => tls.network(Arc::clone(&plain)),
-            None => Arc::clone(&plain),
+        inner: match tls {
+            Some(tls) => tls.network(plain),
+            None => plain,
         },
     });
-    let networks = Networks { direct, plain, tls };
     tokio::select! {
         biased;
-        () = dial_addresses(Arc::clone(&topology), Arc::clone(&networks.direct)) => {}
-        () = keep_path(&topology, &networks) => {}
+        () = dial_addresses(Arc::clone(&topology), Arc::clone(&network)) => {}
+        () = keep_path(&topology, &network) => {}
     }
 }
 

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_api::v1;
+use quorate_host::Network;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::connection::RETIRED;
 use super::path_search::{PathSearch, SearchHistory};
-use super::path_trial::{Found, Networks, Path, PathTrials};
+use super::path_trial::{Found, Path, PathTrials};
 use super::state::{Link, Topology, TopologyView};
 use crate::timers::{DRAIN, PROBE_AFTER, PROBE_PAUSE_MAX, RETURN_INTERVAL, SILENCE, TRIAL_PAUSE};
 
@@ -34,7 +35,7 @@ impl Drop for Detour<'_> {
 }
 
 /// Chooses the path to each leader in turn. Never returns.
-pub(super) async fn keep_path(topology: &Topology, networks: &Networks) {
+pub(super) async fn keep_path(topology: &Topology, network: &Arc<dyn Network>) {
     let (mut leaders, mut first_search_at) = (topology.latest_leader.subscribe(), None);
     loop {
         let leader = leaders.borrow_and_update().clone();
@@ -46,7 +47,7 @@ pub(super) async fn keep_path(topology: &Topology, networks: &Networks) {
                 topology,
                 trials: PathTrials {
                     topology,
-                    networks,
+                    network,
                     leader,
                     address: address.into(),
                 },
@@ -105,14 +106,14 @@ impl<'a> PathChooser<'a> {
 
     /// Returns `None` for a direct path, on which the client keeps a connection anyway.
     fn use_detour(&self, found: Found) -> Option<Detour<'a>> {
-        let Path::Through(relay) = &found.path else {
+        let Path::Through(forwarder) = &found.path else {
             return None;
         };
         let (leader, mut connection) = (&self.trials.address, found.connection);
         if self.topology.had_direct_path() {
-            tracing::warn!(%leader, %relay, "reaching the leader through another replica");
+            tracing::warn!(%leader, %forwarder, "reaching the leader through another replica");
         }
-        connection.link.address = format!("{leader} through {relay}").into();
+        connection.link.address = format!("{leader} through {forwarder}").into();
         connection.link.is_detour = true;
         Some(Detour {
             topology: self.topology,
@@ -134,9 +135,6 @@ impl<'a> PathChooser<'a> {
                 (detour.cloned().unwrap_or_else(direct), link)
             });
             let link = current.as_ref().map(|(_, link)| link);
-            if link.is_some_and(|link| link.id_at_replica.is_none()) {
-                continue;
-            }
             let is_urgent = link.is_none() && !self.topology.had_direct_path();
             let search = PathSearch {
                 trials: &self.trials,

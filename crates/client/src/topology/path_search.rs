@@ -128,7 +128,7 @@ impl PathSearch<'_> {
     /// Waits until a dial is justified. Returns the paths in the order of their trials, and how long it waited in vain.
     async fn choose_paths(&self, backoff: Duration) -> (Vec<Path>, Duration) {
         let mut witnesses = self.other_paths();
-        witnesses.retain(|(path, link)| link.forwards && matches!(path, Path::Through(_)));
+        witnesses.retain(|(path, _)| matches!(path, Path::Through(_)));
         // Without a witness, only a dial can find the successor of a frozen leader.
         let limit = if witnesses.is_empty() {
             backoff - BACKOFF_MIN
@@ -178,8 +178,8 @@ impl PathSearch<'_> {
     }
 
     async fn try_within(&self, limit: Duration, path: Path) -> Option<Found> {
-        let replaces = self.current.and_then(|(_, link)| link.id_at_replica);
-        let trial = Box::pin(self.trials.try_path(path, None, replaces.unwrap_or(0)));
+        let replaces = self.current.map_or(0, |(_, link)| link.id_at_replica);
+        let trial = Box::pin(self.trials.try_path(path, None, replaces));
         lenient_timeout(limit, trial).await?
     }
 

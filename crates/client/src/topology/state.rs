@@ -38,10 +38,8 @@ pub(super) struct Link {
     pub(super) address: Arc<str>,
     /// Identifies the connection among all that this client has made.
     pub(super) id: u64,
-    /// The replica's id for the connection. `None` if its release neither relays nor responds to probes.
-    pub(super) id_at_replica: Option<u64>,
-    /// Whether the replica's release forwards calls.
-    pub(super) forwards: bool,
+    /// The replica's id for the connection.
+    pub(super) id_at_replica: u64,
     /// Calls use a detour to the leader from its first report on, until it is removed.
     pub(super) is_detour: bool,
     /// The leader in the replica's latest report, when this handle was taken from the topology.
@@ -353,10 +351,11 @@ impl State {
             })
         });
         let routes: Vec<Route> = routes.collect();
-        let forwards =
-            |route: &&Route| !self.tracker.had_direct_path() && self.links[&route.address].forwards;
         TopologyView {
-            forwarding_route: routes.iter().find(forwards).cloned(),
+            forwarding_route: routes
+                .first()
+                .filter(|_| !self.tracker.had_direct_path())
+                .cloned(),
             closed: self.closed,
             leader_version,
             leader_route: routes.iter().find(|route| route.is_leader).cloned(),

@@ -15,7 +15,6 @@ const SESSIONS: u32 = 20;
 /// The leader asks for resumes within `window`. Ordinary topology streams name a new leader after a second.
 async fn start(ttl: Duration, window: Duration) -> (Cluster, Client, Vec<Session>) {
     let cluster = Cluster::leaderless(3).await;
-    cluster.model().offers_paths = true;
     cluster.model().holds_forwarded_calls.send_replace(true);
     cluster.model().resume_within_ms = u64::try_from(window.as_millis()).unwrap();
     cluster.elect(1, 1);

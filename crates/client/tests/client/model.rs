@@ -30,8 +30,6 @@ pub(crate) struct Model {
     pub(crate) streams_opened: u32,
     pub(crate) resume_within_ms: u64,
     pub(crate) probes: u32,
-    /// Whether the replicas announce that they relay and forward. They only respond to probes.
-    pub(crate) offers_paths: bool,
     pub(crate) holds_forwarded_calls: tokio::sync::watch::Sender<bool>,
     pub(crate) history: Vec<v1::WatchResponse>,
     pub(crate) compacted_below: u64,

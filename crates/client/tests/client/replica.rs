@@ -290,11 +290,7 @@ impl v1::cluster_server::Cluster for Replica {
             }
         });
         let mut response = Response::new(repeated.boxed());
-        if self.model().offers_paths {
-            for header in ["quorate-connection-id", "quorate-forwards"] {
-                response.metadata_mut().insert(header, 1.into());
-            }
-        }
+        response.metadata_mut().insert("quorate-connection-id", 1.into());
         Ok(response)
     }
 

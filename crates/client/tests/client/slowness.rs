@@ -13,7 +13,6 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Node 1 leads, and the session has a TTL of three seconds.
 async fn start(nodes: u64) -> (Cluster, Client, Session) {
     let cluster = Cluster::leaderless(nodes).await;
-    cluster.model().offers_paths = true;
     cluster.elect(1, 1);
     let client = cluster.client_with_seeds(&[1]);
     let session = client
@@ -58,7 +57,7 @@ async fn a_silent_leader_that_responds_to_other_replicas_starts_a_search() {
     sleep(SECOND * 4 / 5).await;
     let mut dialled = dials(&cluster).map(|count| count > 1);
     dialled[1..].sort_unstable();
-    assert_eq!(dialled, [false, false, true], "one relay at a time");
+    assert_eq!(dialled, [false, false, true], "one replica at a time");
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,7 +76,6 @@ async fn a_client_behind_a_balancer_waits_for_a_slow_leader_unless_its_replica_i
     const BALANCER: u64 = 9;
     let cluster = Cluster::of_three().await;
     cluster.kill_all();
-    cluster.model().offers_paths = true;
     cluster.model().holds_forwarded_calls.send_replace(true);
     cluster[2].serve(&cluster.network, &address(BALANCER)).await;
     let _client = cluster.client_with_seeds(&[BALANCER]);

@@ -34,11 +34,6 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     }
     families.extend(call_families(routes));
     families.push(Family::gauge(
-        "quorate_relayed_connections",
-        "Connections that this replica relays for clients that cannot reach the leader",
-        environment.relay.tunnel_count() as f64,
-    ));
-    families.push(Family::gauge(
         "quorate_forwarded_calls",
         "Open calls and streams that this replica forwards to another replica, or that wait for one",
         f64::from(routes.forwarding_permits.in_use()),

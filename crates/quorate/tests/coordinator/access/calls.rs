@@ -1,7 +1,5 @@
 //! Calls any method, as gRPC or as JSON, and tells from the response whether the caller was admitted.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
@@ -11,7 +9,6 @@ use prost_reflect::{DescriptorPool, DynamicMessage};
 use quorate::{Network, Tcp};
 use quorate_api::etcdserverpb::WatchResponse;
 use quorate_api::{BytesCodec, v1};
-use quorate_host::{BoxFuture, Listener, Stream};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tonic::client::Grpc;
@@ -36,35 +33,23 @@ pub(super) enum Outcome {
 pub(super) enum Way {
     Direct,
     Forwarded,
-    /// To the leader, which has this node id.
-    Tunnel(u64),
 }
 
 /// One way to one port of one replica.
 pub(super) struct Path {
     address: String,
     way: Way,
-    network: Arc<dyn Network>,
     channel: Channel,
 }
 
 impl Path {
     pub(super) fn new(address: &str, way: Way) -> Self {
-        let network: Arc<dyn Network> = match way {
-            Way::Direct | Way::Forwarded => Arc::new(Tcp),
-            Way::Tunnel(leader) => Arc::new(Tunnel(leader)),
-        };
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         Self {
             address: address.to_owned(),
-            channel: quorate_host::connect_lazy(&endpoint, Arc::clone(&network)),
+            channel: quorate_host::connect_lazy(&endpoint, Arc::new(Tcp)),
             way,
-            network,
         }
-    }
-
-    pub(super) async fn can_connect(&self) -> bool {
-        self.network.dial(&self.address).await.is_ok()
     }
 
     pub(super) async fn grpc(&self, method: &str, token: Option<&str>) -> Outcome {
@@ -158,7 +143,7 @@ impl Path {
         ] {
             request.extend(value.map(|value| format!("{name}: {value}\r\n")));
         }
-        let mut stream = self.network.dial(&self.address).await.unwrap();
+        let mut stream = Tcp.dial(&self.address).await.unwrap();
         stream
             .write_all(format!("{request}\r\n{body}").as_bytes())
             .await
@@ -240,34 +225,4 @@ fn protobuf_for(method: &str) -> Bytes {
         .input();
     let message = DynamicMessage::deserialize(input, json_for(method)).expect(method);
     message.encode_to_vec().into()
-}
-
-/// Every connection is a tunnel to the leader with this node id.
-struct Tunnel(u64);
-
-impl Network for Tunnel {
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Tcp.resolve(address)
-    }
-
-    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move {
-            let mut stream = Tcp.dial(address).await?;
-            let request = format!("CONNECT node-{}.quorate.invalid:443 HTTP/1.1\r\n\r\n", self.0);
-            stream.write_all(request.as_bytes()).await?;
-            let mut response = Vec::new();
-            while !response.ends_with(b"\r\n\r\n") {
-                response.push(stream.read_u8().await?);
-            }
-            if response.starts_with(b"HTTP/1.1 200 ") {
-                Ok(stream)
-            } else {
-                Err(io::Error::other(String::from_utf8_lossy(&response)))
-            }
-        })
-    }
-
-    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        Tcp.listen(address)
-    }
 }

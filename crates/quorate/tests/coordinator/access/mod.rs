@@ -147,12 +147,11 @@ impl Fixture {
 
     async fn check_every_place(&mut self) {
         let leader = self.cluster.leader().await;
-        let tunnel = Way::Tunnel(self.cluster.node_id(leader));
         let (numbers, ways) = match self.setup.replicas {
             1 => (vec![leader], vec![Way::Direct]),
             _ => (
                 vec![leader, self.cluster.follower().await],
-                vec![Way::Direct, Way::Forwarded, tunnel],
+                vec![Way::Direct, Way::Forwarded],
             ),
         };
         for number in numbers {
@@ -163,10 +162,6 @@ impl Fixture {
             for (is_operator_port, address) in ports {
                 for &way in &ways {
                     let path = Path::new(&address, way);
-                    if is_operator_port && way == tunnel {
-                        assert!(!with_timeout(path.can_connect()).await, "operators get no tunnel");
-                        continue;
-                    }
                     let is_leader = number == leader;
                     self.check_place(
                         &path,
@@ -205,10 +200,6 @@ impl Fixture {
                     self.enable_auth_again().await;
                 }
             }
-        }
-        // A tunnel admits only what begins like HTTP/2, which POST does and GET does not.
-        if matches!(place.way, Way::Tunnel(_)) {
-            return;
         }
         for (port, route) in PAGES {
             for (user, token) in &self.tokens {

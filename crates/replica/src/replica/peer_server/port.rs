@@ -260,7 +260,7 @@ mod tests {
         let no_wait = Duration::ZERO;
         let cases: [(&str, &[u8], bool, Duration); 9] = [
             ("forwarded calls", call_connections::MAGIC, true, no_wait),
-            ("a tunnel", b"CONNECT node-1", false, no_wait),
+            ("HTTP/1", b"GET / HTTP/1.1", false, no_wait),
             ("HTTP/2", PREFACE, true, no_wait),
             ("an unknown protocol", b"Q", false, no_wait),
             ("nothing", b"", false, PREFACE_TIMEOUT),

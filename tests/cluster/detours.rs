@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::{Coordinator, MemoryLatency};
 use quorate_client::{Client, PoolWorker, RoleState, Session, SessionState, Worker, v1};
-use quorate_host::{Network, Stream};
+use quorate_host::Network;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
@@ -78,19 +78,19 @@ impl Setup {
         });
     }
 
-    /// The host of each tunnel, by the metrics.
-    async fn relays(&self) -> Vec<u64> {
-        let mut relays = Vec::new();
+    /// The hosts that forward calls, by the metrics.
+    async fn forwarders(&self) -> Vec<u64> {
+        let mut forwarders = Vec::new();
         for host in self.hosts() {
             let (network, mut page) = (self.network.on_host(100), String::new());
             let mut stream = network.dial(&address(host)).await.unwrap();
             stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
             stream.read_to_string(&mut page).await.unwrap();
             let mut lines = page.lines();
-            let count = lines.find_map(|line| line.strip_prefix("quorate_relayed_connections "));
-            relays.extend(vec![host; count.unwrap().parse().unwrap()]);
+            let count = lines.find_map(|line| line.strip_prefix("quorate_forwarded_calls "));
+            forwarders.extend((count.unwrap().parse::<f64>().unwrap() > 0.0).then_some(host));
         }
-        relays
+        forwarders
     }
 
     async fn open_session(&self) -> Session {
@@ -113,17 +113,6 @@ impl Setup {
             std::future::pending()
         });
         (worker.await.unwrap(), starts)
-    }
-
-    async fn request_tunnel(&self, host: u64, node: u64) -> (String, Stream) {
-        let (mut stream, mut response) = (self.network.inner.dial(&address(host)).await.unwrap(), [0; 64]);
-        let request = format!("CONNECT node-{node}.quorate.invalid:443 HTTP/1.1\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.unwrap();
-        let length = stream.read(&mut response).await.unwrap();
-        (
-            String::from_utf8_lossy(&response[9..length.min(12)]).into(),
-            stream,
-        )
     }
 }
 
@@ -155,10 +144,10 @@ async fn writes_sessions_and_roles_survive_each_fault_and_return_to_the_direct_p
             sleep(SECOND).await;
             assert!(write(client).await < SECOND / 10, "{name}");
         }
-        assert_eq!(setup.relays().await.len(), 1, "{name}");
+        assert_eq!(setup.forwarders().await.len(), 1, "{name}");
         setup.set_client_fault(|_| Action::Pass);
         let healed = Instant::now();
-        while !setup.relays().await.is_empty() {
+        while !setup.forwarders().await.is_empty() {
             assert!(healed.elapsed() < 60 * SECOND, "{name}");
             assert!(write(client).await < SECOND / 10, "{name}");
             sleep(5 * SECOND).await;
@@ -171,7 +160,7 @@ async fn writes_sessions_and_roles_survive_each_fault_and_return_to_the_direct_p
 }
 
 #[tokio::test(start_paused = true)]
-async fn neither_a_change_of_path_nor_the_loss_of_a_relay_is_a_crash() {
+async fn neither_a_change_of_path_nor_the_loss_of_a_forwarder_is_a_crash() {
     // A session that is taken for crashed ends before it can resume.
     let setup = Setup::new(5, Duration::from_millis(10)).await;
     let (session, leader) = (setup.open_session().await, setup.leader);
@@ -182,8 +171,8 @@ async fn neither_a_change_of_path_nor_the_loss_of_a_relay_is_a_crash() {
     let mut lost = Vec::new();
     for is_reset in [true, false, true] {
         sleep(2 * SECOND).await;
-        let relays = setup.relays().await;
-        lost.push(*relays.iter().find(|relay| !lost.contains(*relay)).unwrap());
+        let forwarders = setup.forwarders().await;
+        lost.push(*forwarders.iter().find(|host| !lost.contains(*host)).unwrap());
         let lost = lost.clone();
         setup.set_client_fault(move |packet| match lost.contains(&packet.host) {
             true if is_reset => Action::Reset,
@@ -254,7 +243,7 @@ async fn a_busy_leader_a_slow_link_or_a_full_connection_changes_no_path() {
             !states.has_changed().unwrap(),
             "case {case}: the session lost its stream"
         );
-        assert!(setup.relays().await.is_empty());
+        assert!(setup.forwarders().await.is_empty());
     }
 }
 
@@ -270,7 +259,7 @@ async fn the_end_of_an_outage_of_all_paths_changes_no_path() {
         });
         assert!(write(&setup.client).await >= Duration::from_millis(outage_ms));
         sleep(3 * SECOND).await;
-        assert!(setup.relays().await.is_empty(), "{outage_ms} ms");
+        assert!(setup.forwarders().await.is_empty(), "{outage_ms} ms");
         sleep(2 * SECOND).await;
     }
 }
@@ -351,22 +340,28 @@ async fn the_item_of_a_dropped_worker_moves_after_the_grace_unless_it_is_strict(
     }
 }
 
+/// A client of 0.9.0 asks for a tunnel first, and lets the replica forward its calls only after the refusal.
 #[tokio::test(start_paused = true)]
-async fn a_replica_relays_only_to_its_leader_and_only_while_that_leads() {
+async fn a_connect_request_is_refused_at_once() {
     let setup = Setup::new(3, SECOND).await;
-    let (leader, follower) = (setup.client.ready().await.unwrap().node.0, setup.follower());
-    assert_eq!(setup.request_tunnel(setup.leader, leader).await.0, "200");
-    sleep(SECOND).await;
-    assert_eq!(setup.request_tunnel(follower, leader + 1).await.0, "421");
-
-    let (status, mut silent) = setup.request_tunnel(follower, leader).await;
-    assert_eq!((&*status, setup.relays().await), ("200", vec![follower]));
-    assert!(timeout(11 * SECOND, silent.read_u8()).await.unwrap().is_err());
-
-    let (_, mut tunnel) = setup.request_tunnel(follower, leader).await;
-    setup.client.cluster().transfer_leadership(None).await.unwrap();
-    assert!(timeout(SECOND, tunnel.read_u8()).await.unwrap().is_err());
-    assert!(setup.relays().await.is_empty());
+    let target = format!(
+        "node-{}.quorate.invalid:443",
+        setup.client.ready().await.unwrap().node.0
+    );
+    let mut stream = setup
+        .network
+        .inner
+        .dial(&address(setup.follower()))
+        .await
+        .unwrap();
+    let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut status = [0; 10];
+    timeout(SECOND / 10, stream.read_exact(&mut status))
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(&status, b"HTTP/1.1 4");
 }
 
 #[tokio::test(start_paused = true)]
