@@ -18,8 +18,6 @@ import (
 const (
 	// The limit doubles after each silence, because the cause may be a slow link or a busy cluster.
 	routesSilenceMin, routesSilenceMax = 3 * time.Second, 24 * time.Second
-	// How long to look for an upgraded replica.
-	upgradeSearch = 3 * time.Second
 	// A wrong password costs the replica a hash.
 	rejectedPause = 3 * time.Second
 )
@@ -33,18 +31,13 @@ type subscription struct {
 }
 
 func (s *subscription) follow() {
-	r, searchBegan := s.routes, time.Now()
+	r := s.routes
 	for delay := retryMin; r.ctx.Err() == nil; delay = min(2*delay, redial) {
 		began := time.Now()
 		err := s.attempt()
 		code := status.Code(err)
-		rejected := code == codes.InvalidArgument || code == codes.Unauthenticated || code == codes.PermissionDenied
-		if code == codes.Unimplemented {
-			err = status.Error(code, "routes need a replica of Quorate 0.5.0 or later")
-			rejected = time.Since(searchBegan) > upgradeSearch
-		} else {
-			searchBegan = time.Now()
-		}
+		rejected := code == codes.InvalidArgument || code == codes.Unauthenticated || code == codes.PermissionDenied ||
+			code == codes.Unimplemented
 		r.mu.Lock()
 		r.err = err
 		r.mu.Unlock()

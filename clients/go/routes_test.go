@@ -17,13 +17,13 @@ func readyAt(key string, token uint64, position string, snapshot bool) *wire.Wat
 	return &wire.WatchRoutesResponse{Owners: owners, Position: []byte(position), Snapshot: snapshot}
 }
 
-// openRoutes returns a table in which "a" has the token 1. The first replica is too old.
+// openRoutes returns a table in which "a" has the token 1. The first replica is unavailable.
 func openRoutes(t *testing.T) (*fake, *Routes, arrival) {
 	t.Parallel()
 	f, streams := newFake(t, Config{}), make(chan arrival, 1)
 	equal(t, f.conn.topology.wait(f.ctx).node, 1)
 	go func() {
-		(<-f.arrivals).fail(codes.Unimplemented, "")
+		(<-f.arrivals).fail(codes.Unavailable, "")
 		stream := <-f.arrivals
 		stream.SendMsg(readyAt("a", 1, "first", true))
 		streams <- stream
@@ -72,7 +72,7 @@ func TestCallRetriesTheSameOwnerAndCancelsAHungAttempt(t *testing.T) {
 	<-stream.Context().Done()
 }
 
-func TestRoutesFailIfEveryReplicaIsTooOld(t *testing.T) {
+func TestRoutesFailIfTheServerLacksTheMethod(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, Config{})
 	go func() {

@@ -28,7 +28,7 @@ const TTL: Range<f64> = 9.0..11.4;
 struct Options {
     is_strict: bool,
     is_forwarded: bool,
-    /// As clients before 0.7.0, it does not name its process on topology streams.
+    /// Like a generated client, it does not name its process on topology streams.
     is_anonymous: bool,
 }
 

@@ -18,10 +18,10 @@ async def send(stream, key, token, **fields):
 
 @contextlib.asynccontextmanager
 async def opened(fake, channel):
-    """A table in which "a" has the token 1. The first replica is too old."""
+    """A table in which "a" has the token 1. The first replica is unavailable."""
 
     async def serve():
-        (await fake.arrivals.get()).fail(grpc.StatusCode.UNIMPLEMENTED)
+        (await fake.arrivals.get()).fail(grpc.StatusCode.UNAVAILABLE)
         await send(stream := await fake.arrivals.get(), "a", 1, position=b"first", snapshot=True)
         return stream
 
@@ -70,13 +70,13 @@ async def test_call_retries_the_same_owner_and_cancels_a_hung_attempt(fake, chan
 
 
 @with_channel()
-async def test_routes_fail_if_every_replica_is_too_old(fake, channel):
+async def test_routes_fail_if_the_server_lacks_the_method(fake, channel):
     async def serve():
         while True:
             (await fake.arrivals.get()).fail(grpc.StatusCode.UNIMPLEMENTED)
 
     serving = asyncio.create_task(serve())
-    with pytest.raises(Rejected, match="or later"):
+    with pytest.raises(Rejected, match="scripted"):
         await Pool(channel, "p").routes().__aenter__()
     serving.cancel()
 

@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// By node id.
 pub(crate) type LeaderPriorities = BTreeMap<u64, i32>;
 
-/// Empty if `node` does not respond or runs an older release, which must not fail the command.
+/// Empty if `node` does not respond, which must not fail the command.
 pub(crate) async fn known_to(client: &Client, node: NodeId) -> LeaderPriorities {
     let listed = client
         .with_deadline(TIMEOUT)

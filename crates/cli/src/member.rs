@@ -147,11 +147,7 @@ async fn approve(client: &Client, names: &[String], peer_address: Option<String>
             name: name.clone(),
             peer_address: peer_address.clone().unwrap_or_default(),
         };
-        match client.cluster().add_pending_member(member).await {
-            // A leader of version 0.1.0 lacks this RPC, and lets every replica join.
-            Ok(()) | Err(Error::Protocol { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
+        client.cluster().add_pending_member(member).await?;
     }
     Ok(())
 }

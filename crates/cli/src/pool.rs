@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_client::{Client, Error, Pool, v1};
+use quorate_client::{Client, Pool, v1};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -292,7 +292,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 
 async fn list_pools(client: &Client, output: &Output) -> Result<(), Failure> {
     let mut rows = Vec::from_iter(client.pools().await?.iter().map(PoolRow::of));
-    for health in empty_if_unimplemented(client.pool_health().await)? {
+    for health in client.pool_health().await? {
         if let Some(row) = rows.iter_mut().find(|row| row.name == health.name) {
             row.missing_standbys = Some(health.missing_standbys);
             row.most_crashes = Some(health.most_crashes);
@@ -304,7 +304,7 @@ async fn list_pools(client: &Client, output: &Output) -> Result<(), Failure> {
 
 async fn list_items(pool: &Pool, output: &Output) -> Result<(), Failure> {
     let mut rows = Vec::from_iter(pool.list().await?.iter().map(ItemRow::of));
-    for health in empty_if_unimplemented(pool.item_health().await)? {
+    for health in pool.item_health().await? {
         if let Ok(at) = rows.binary_search_by(|row| row.key.cmp(&health.key)) {
             (rows[at].crashes, rows[at].outdated) = (Some(health.crashes), health.outdated);
         }
@@ -314,14 +314,6 @@ async fn list_items(pool: &Pool, output: &Output) -> Result<(), Failure> {
         rows.sort_by_key(|row| Reverse(row.crashes));
     }
     output.print_rows(&rows)
-}
-
-/// A leader of an earlier release lacks the `PoolHealth` service.
-fn empty_if_unimplemented<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
-    match listed {
-        Err(Error::Protocol { message, .. }) if message.contains("Unimplemented") => Ok(Vec::new()),
-        other => other,
-    }
 }
 
 async fn wait_until_drained(pool: &Pool, name: &WorkerName, deadline: Instant) -> Result<(), Failure> {

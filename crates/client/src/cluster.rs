@@ -49,7 +49,7 @@ impl Cluster {
         Ok(response.into_inner())
     }
 
-    /// Returns the members' leader priorities, as far as the replica `node` knows them. It must run 0.7.0 or later.
+    /// Returns the members' leader priorities, as far as the replica `node` knows them.
     pub async fn leader_priorities(&self, node: NodeId) -> Result<Vec<v1::LeaderPriority>, Error> {
         let options = CallOptions::new(
             "/quorate.v1.LeaderPriorities/ListLeaderPriorities",
@@ -63,7 +63,7 @@ impl Cluster {
         Ok(response.into_inner().priorities)
     }
 
-    /// Returns the busiest clients of the replica `node`, which must run 0.7.0 or later. Needs the root role.
+    /// Returns the busiest clients of the replica `node`. Needs the root role.
     pub async fn busy_clients(&self, node: NodeId) -> Result<v1::ListBusyClientsResponse, Error> {
         let options = CallOptions::new(
             "/quorate.v1.Activity/ListBusyClients",

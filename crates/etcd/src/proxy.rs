@@ -1,8 +1,6 @@
 //! The calls and headers that `quorate proxy` uses in addition to etcd's API. They are not a public API.
-//!
-//! A replica that does not know these headers ignores them, so the proxy first calls [`HELLO_PATH`].
 
-/// A call without messages. It succeeds at a replica that supports request ids, token renewal and end markers.
+/// A call without messages. The replica responds at once.
 pub const HELLO_PATH: &str = "/quorate.proxy.v1.Proxy/Hello";
 
 /// A call without messages that exchanges the caller's valid token for a new one, in the two headers below.
@@ -32,7 +30,7 @@ pub const PROXY_EVICTED: &str = "expired";
 pub const END_MARKER_HEADER: &str = "quorate-end-marker";
 
 /// A header of a write with a request id: lease ids, separated by commas. The write is rejected with "lease not
-/// found" unless they all exist when it is applied. A cluster below feature level 11 ignores it.
+/// found" unless they all exist when it is applied.
 pub const REQUIRED_LEASES_HEADER: &str = "quorate-required-leases";
 /// The most leases that one write may require.
 pub const REQUIRED_LEASES_MAX: usize = 16;
@@ -44,13 +42,13 @@ pub const FENCED_PROGRAM_HEADER: &str = "quorate-fenced-program";
 /// lease without a login. As in etcd 3.5.16, the lease thus survives `auth enable` and a changed password.
 pub const LEASE_SECRET_HEADER: &str = "quorate-lease-secret";
 
-/// A call with an empty request that returns [`Features`]. Releases before 0.4.0 do not implement it.
+/// A call with an empty request that returns [`Features`].
 pub const FEATURES_PATH: &str = "/quorate.proxy.v1.Proxy/Features";
 
 /// How the cluster treats leases.
 #[derive(Clone, Copy, prost::Message)]
 pub struct Features {
-    /// Every leader serves [`HEARTBEAT_PATH`].
+    /// Every leader serves [`HEARTBEAT_PATH`]. Only a proxy of 0.9.0 reads this.
     #[prost(bool, tag = "1")]
     pub has_evictions: bool,
     /// The replica ends the leases of a silent client early.

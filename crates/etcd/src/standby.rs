@@ -45,9 +45,8 @@ impl Contender {
         }
     }
 
-    /// A proxy of 0.3.0 sends no header, and is recognized by the leases that it renews.
     fn is_fenced(&self) -> bool {
-        self.program.is_some() || self.connection.as_ref().is_some_and(Connection::is_fenced)
+        self.program.is_some()
     }
 
     /// `key` is the [`claimed_key`] of a transaction whose compares have failed.

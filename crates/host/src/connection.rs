@@ -38,7 +38,6 @@ struct Inner {
     id: u64,
     remote: Option<SocketAddr>,
     has_short_ping_timeout: AtomicBool,
-    is_fenced: AtomicBool,
     is_relayed: AtomicBool,
     reads: AtomicU64,
     go_away: Notify,
@@ -101,17 +100,6 @@ impl Connection {
     #[must_use]
     pub fn has_short_ping_timeout(&self) -> bool {
         self.0.has_short_ping_timeout.load(Ordering::Relaxed)
-    }
-
-    /// Records that the connection renews a lease of a program under `quorate proxy --fence-ttl`.
-    pub fn mark_fenced(&self) {
-        self.0.is_fenced.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether [`Self::mark_fenced`] was called.
-    #[must_use]
-    pub fn is_fenced(&self) -> bool {
-        self.0.is_fenced.load(Ordering::Relaxed)
     }
 
     /// Records that the connection passes through another replica. Returns false if that was known.
@@ -192,7 +180,6 @@ impl ServedConnection {
             id: entropy::random_u64().max(1),
             remote,
             has_short_ping_timeout: AtomicBool::new(false),
-            is_fenced: AtomicBool::new(false),
             is_relayed: AtomicBool::new(false),
             reads: AtomicU64::new(0),
             go_away: Notify::new(),

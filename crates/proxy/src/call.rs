@@ -1,7 +1,7 @@
 //! Sends a unary call, and retries it while that is safe, until it has a response or its deadline passes.
 //!
-//! A write that may have been applied is resent only under the same request id, to a replica that
-//! deduplicates by that id. Once a write may have been applied, only the state machine's own result is
+//! A write that may have been applied is resent only under the same request id, by which the cluster
+//! deduplicates it. Once a write may have been applied, only the state machine's own result is
 //! returned. Any other error is reported as a timeout, because the client would otherwise assume that nothing
 //! was applied, and might repeat the write.
 
@@ -62,7 +62,8 @@ struct RetryState {
 }
 
 impl RetryState {
-    fn on_failure(&mut self, status: &Status, had_id: bool) -> RetryAction {
+    fn on_failure(&mut self, status: &Status) -> RetryAction {
+        let had_id = self.kind == CallKind::Write;
         let outcome = outcome_trailer(status).filter(|_| had_id);
         if matches!(outcome, Some(REJECTED | STALE_LOGIN)) {
             self.may_be_applied = false;
@@ -134,18 +135,11 @@ impl Upstream {
         };
         let (mut id, mut error, mut backoff) = (None, None, BACKOFF_MIN);
         let generation = caller.generation.unwrap_or_else(|| cluster.replicas.generation());
+        let has_id = kind == CallKind::Write;
         while let Ok(connection) = timeout_at(give_up_at, self.connection()).await {
             if connection.target.generation != generation {
                 error = Some(Status::unavailable("quorate proxy: the cluster id has changed"));
                 break;
-            }
-            let has_id = kind == CallKind::Write && connection.http2.supports_request_ids;
-            // This replica cannot deduplicate the write, so wait until the proxy switches to another replica.
-            if attempts.may_be_applied && !has_id {
-                match timeout_at(give_up_at, connection.wait_for_switch()).await {
-                    Ok(()) => continue,
-                    Err(_) => break,
-                }
             }
             if has_id && id.is_none() {
                 id = Some(
@@ -157,7 +151,7 @@ impl Upstream {
             }
             let headers = || {
                 let mut headers = caller.headers();
-                if let Some(id) = id.as_ref().filter(|_| has_id) {
+                if let Some(id) = &id {
                     headers.insert(REQUEST_ID_HEADER, id.header());
                 }
                 headers
@@ -208,7 +202,7 @@ impl Upstream {
             {
                 cluster.request_ids.on_client_evicted(id);
             }
-            let action = attempts.on_failure(&status, has_id);
+            let action = attempts.on_failure(&status);
             // An unknown outcome is worse than a wait: a client that repeats a create-if-absent finds its own key.
             if has_id && attempts.may_be_applied && caller.deadline.is_none() {
                 give_up_at = began + RETRY_TIMEOUT_MAX;
@@ -336,44 +330,34 @@ mod tests {
         };
         let (timeout, no_leader, busy) = (grpc::timed_out, grpc::no_leader, grpc::too_many_requests);
         let denied = || Status::unauthenticated("etcdserver: invalid auth token");
-        // (call kind, has a request id, errors, action after the last error, outcome is unknown)
+        // (call kind, errors, action after the last error, outcome is unknown)
         let cases = [
-            (Read, false, vec![timeout()], Retry, false),
-            (Read, false, vec![timeout(), denied()], Return, false),
-            (NonRetryable, false, vec![no_leader()], Retry, false),
-            (NonRetryable, false, vec![timeout()], Return, true),
-            (Write, false, vec![no_leader()], Retry, false),
-            (Write, false, vec![timeout()], Return, true),
-            (Write, true, vec![timeout()], Retry, true),
-            (Write, true, vec![busy()], Return, false),
-            (Write, true, vec![denied()], Return, false),
-            (Write, true, vec![timeout(), no_leader()], Retry, true),
-            (Write, true, vec![timeout(), busy()], Retry, true),
-            (Write, true, vec![timeout(), denied()], Return, true),
-            (Write, true, vec![timeout(), tagged(REJECTED)], Return, false),
-            (
-                Write,
-                true,
-                vec![timeout(), tagged(STALE_LOGIN)],
-                RetryWithNewId,
-                false,
-            ),
-            (Write, true, vec![tagged(PROXY_EVICTED)], RetryWithNewId, false),
-            (Write, true, vec![timeout(), tagged(PROXY_EVICTED)], Return, true),
-            (Write, true, vec![tagged(STALE_LOGIN); 4], Return, false),
+            (Read, vec![timeout()], Retry, false),
+            (Read, vec![timeout(), denied()], Return, false),
+            (NonRetryable, vec![no_leader()], Retry, false),
+            (NonRetryable, vec![timeout()], Return, true),
+            (Write, vec![no_leader()], Retry, false),
+            (Write, vec![timeout()], Retry, true),
+            (Write, vec![busy()], Return, false),
+            (Write, vec![denied()], Return, false),
+            (Write, vec![timeout(), no_leader()], Retry, true),
+            (Write, vec![timeout(), busy()], Retry, true),
+            (Write, vec![timeout(), denied()], Return, true),
+            (Write, vec![timeout(), tagged(REJECTED)], Return, false),
+            (Write, vec![timeout(), tagged(STALE_LOGIN)], RetryWithNewId, false),
+            (Write, vec![tagged(PROXY_EVICTED)], RetryWithNewId, false),
+            (Write, vec![timeout(), tagged(PROXY_EVICTED)], Return, true),
+            (Write, vec![tagged(STALE_LOGIN); 4], Return, false),
         ];
-        for (kind, has_id, errors, want, is_unknown) in cases {
+        for (kind, errors, want, is_unknown) in cases {
             let mut attempts = RetryState {
                 kind,
                 may_be_applied: false,
                 ids_used: 1,
             };
-            let steps: Vec<_> = errors
-                .iter()
-                .map(|error| attempts.on_failure(error, has_id))
-                .collect();
+            let steps: Vec<_> = errors.iter().map(|error| attempts.on_failure(error)).collect();
             let got = (steps.last(), attempts.may_be_applied);
-            assert_eq!(got, (Some(&want), is_unknown), "{kind:?} {has_id} {errors:?}");
+            assert_eq!(got, (Some(&want), is_unknown), "{kind:?} {errors:?}");
         }
     }
 }

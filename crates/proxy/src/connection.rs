@@ -108,8 +108,6 @@ impl ReplicaReport {
 pub(crate) struct Http2Connection {
     sender: SendRequest<Body>,
     address: String,
-    /// Whether the replica supports the proxy's request id header. Older releases do not.
-    pub(crate) supports_request_ids: bool,
     pub(crate) activity: Arc<Activity>,
     _close: DropGuard,
 }
@@ -149,28 +147,28 @@ impl Http2Connection {
                 .map_err(|error| error.to_string())?;
             // Ignore the connection's error, because each call on the connection reports it.
             disconnect.execute(async { drop(driver.await) });
-            let mut connection = Self {
+            let connection = Self {
                 sender,
                 address: address.to_owned(),
-                supports_request_ids: false,
                 activity,
                 _close: close,
             };
-            // `HELLO_PATH` is an empty call that only replicas with request id support implement.
             let (hello, report) = tokio::join!(connection.ping(), connection.read_report());
             let hello =
                 hello.map_err(|_| "the connection closed before a response; check the TLS settings")?;
             let status = Status::from_header_map(hello.headers());
-            connection.supports_request_ids = match status.map(|status| status.code()) {
-                Some(Code::Ok) => true,
-                Some(Code::Unimplemented) => false,
+            match status.map(|status| status.code()) {
+                Some(Code::Ok) => {}
+                Some(Code::Unimplemented) => {
+                    return Err("it is not a replica that serves the proxy".to_owned());
+                }
                 Some(Code::PermissionDenied) => {
                     return Err(
                         "the replica has operator_address, which the proxy does not support".to_owned(),
                     );
                 }
                 other => return Err(format!("unexpected gRPC status {other:?}")),
-            };
+            }
             Ok((connection, report?))
         };
         let limit = match (attempt + 1).is_multiple_of(LONG_ATTEMPT_EVERY) {

@@ -10,16 +10,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use http::HeaderMap;
 use quorate_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use quorate_etcd::limits::KEEPALIVES_IN_FLIGHT_MAX;
-use quorate_etcd::proxy::END_MARKER_HEADER;
+use quorate_etcd::proxy::{END_MARKER_HEADER, FEATURES_PATH, Features};
 use quorate_host::entropy;
 use tokio::time::sleep;
 use tonic::Status;
 
+use crate::call::CallKind;
+use crate::caller::Caller;
 use crate::client::Client;
 use crate::client_stream::ClientStream;
-use crate::features;
 use crate::grpc::{self, LEASE_KEEP_ALIVE, Messages};
 use crate::leases::LeaseMap;
 use crate::replica_stream::{ReplicaStream, StreamEnd};
@@ -110,7 +112,11 @@ fn learn_lease_policy(client: &Client) {
     }
     let (upstream, activity) = (Arc::clone(&client.shared.upstream), Arc::clone(&client.activity));
     tokio::spawn(async move {
-        match features::read(&upstream, None).await {
+        let caller = Caller::new(HeaderMap::new());
+        match upstream
+            .unary::<Features>(&caller, CallKind::Read, FEATURES_PATH, &())
+            .await
+        {
             Ok(features) => activity
                 .is_under_lease_policy
                 .store(features.has_lease_policy, Ordering::Relaxed),
@@ -157,7 +163,7 @@ impl Drop for KeepAliveStream {
                 stream.send(&LeaseKeepAliveRequest { id });
                 stream.half_close();
                 // The replica confirms the detach by ending the stream with an error, and `drain` then
-                // returns true. An older replica ignores the marker, and ends the stream normally.
+                // returns true.
                 if stream.drain().await {
                     return;
                 }

@@ -52,8 +52,7 @@ pub(crate) async fn compare(
     was_sent: &mut bool,
 ) {
     let ReplicaConnection { replicas, target, .. } = connection;
-    let mut others = replicas.start_comparison(target);
-    others.retain(|other| other.http2.supports_request_ids);
+    let others = replicas.start_comparison(target);
     let Some(other) = others.get(entropy::random_index(others.len())) else {
         return;
     };

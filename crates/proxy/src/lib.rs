@@ -25,7 +25,6 @@ mod client_stream;
 mod concurrency;
 mod connection;
 mod dial;
-mod features;
 mod fence;
 mod gateway;
 mod grpc;

@@ -166,7 +166,6 @@ impl Prober {
             address: address.clone(),
             socket,
             node: report.node,
-            supports_request_ids: http2.supports_request_ids,
             is_member_address: member == Some(&report.node),
             generation: replicas.generation(),
         };

@@ -46,7 +46,6 @@ pub(crate) struct Endpoint {
     /// How often the cluster id had changed when this replica was found.
     pub(crate) generation: u64,
     pub(crate) node: u64,
-    pub(crate) supports_request_ids: bool,
     /// Whether `address` is in the member list. Any other address may be a load balancer, whose next
     /// connection leads to another replica.
     pub(crate) is_member_address: bool,
@@ -74,8 +73,8 @@ impl Health {
         self.last_fault.is_some_and(|at| now - at < period)
     }
 
-    fn rank(&self) -> (bool, bool) {
-        (self.target.supports_request_ids, self.target.is_member_address)
+    fn is_preferred(&self) -> bool {
+        self.target.is_member_address
     }
 
     fn is_much_slower_than(&self, other: &Self) -> bool {
@@ -240,7 +239,7 @@ impl ReplicaSelector {
                 && !other.had_fault_within(FAULT_COOLDOWN, now)
                 && better_node.is_none_or(|node| node == other.target.node)
         });
-        let next = candidates.max_by_key(|other| (Reverse(other.last_fault), other.rank()));
+        let next = candidates.max_by_key(|other| (Reverse(other.last_fault), other.is_preferred()));
         self.after_fault = next.map(|next| (Arc::clone(&next.target), reason));
     }
 
@@ -344,7 +343,9 @@ impl ReplicaSelector {
             self.others()
                 .find(|_| self.current().is_none() && self.is_cluster_lost(now))
         };
-        let next = working.max_by_key(|other| other.rank()).or_else(last_resort);
+        let next = working
+            .max_by_key(|other| other.is_preferred())
+            .or_else(last_resort);
         next.map(|next| Arc::clone(&next.target))
     }
 
@@ -356,12 +357,13 @@ impl ReplicaSelector {
                 || left_at.is_some_and(|at| now - *at < RETURN_COOLDOWN)
         };
         let better = self.others().filter(|other| {
-            let is_preferred = other.rank() > current.rank() && !other.is_much_slower_than(current);
+            let is_preferred =
+                other.is_preferred() && !current.is_preferred() && !other.is_much_slower_than(current);
             other.works(now)
                 && !was_recently_abandoned(other)
                 && (is_preferred || current.is_much_slower_than(other))
         });
-        let best = better.max_by_key(|other| other.rank()).map(|best| {
+        let best = better.max_by_key(|other| other.is_preferred()).map(|best| {
             let reason = if current.is_much_slower_than(best) {
                 "slow"
             } else {

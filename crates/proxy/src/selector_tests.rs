@@ -19,7 +19,6 @@ fn target(node: u64) -> Endpoint {
         socket: ([127, 0, 0, 1], 1).into(),
         generation: 0,
         node,
-        supports_request_ids: true,
         is_member_address: true,
     }
 }
@@ -104,13 +103,13 @@ fn the_proxy_switches_from_a_slow_replica_only_if_it_stays_slow() {
 }
 
 #[test]
-fn a_replica_that_supports_request_ids_is_preferred() {
-    let old = Endpoint {
-        supports_request_ids: false,
+fn a_member_address_is_preferred() {
+    let balancer = Endpoint {
+        is_member_address: false,
         ..target(0)
     };
     assert_eq!(
-        Simulation::with(old, target(1)).run(3_000, [FAST, FAST]),
+        Simulation::with(balancer, target(1)).run(3_000, [FAST, FAST]),
         ["preferred"]
     );
 }

@@ -23,8 +23,8 @@ use crate::upstream::Upstream;
 
 const RENEWALS_PER_TTL: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The delay between attempts while authentication is off, or the replica cannot renew tokens.
-const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The delay between attempts while authentication is off.
+const AUTH_OFF_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct TokenRenewer {
     upstream: Arc<Upstream>,
@@ -76,8 +76,7 @@ impl TokenRenewer {
             token.was_used.store(false, Ordering::Relaxed);
             let interval = match self.renew(token).await {
                 Ok(Some(ttl)) => ttl / RENEWALS_PER_TTL,
-                Ok(None) => UNSUPPORTED_RETRY_DELAY,
-                Err(status) if status.code() == Code::Unimplemented => UNSUPPORTED_RETRY_DELAY,
+                Ok(None) => AUTH_OFF_RETRY_DELAY,
                 Err(status) if status.code() == Code::Unavailable => {
                     sleep(RETRY_DELAY).await;
                     continue;

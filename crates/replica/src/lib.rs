@@ -61,7 +61,7 @@ pub use replica::handle::{Replica, StaleRead};
 pub use replica::reports::ReportError;
 pub use replica::status::{PeerStatus, Readiness, Status};
 pub use requests::forward::request_ids::{IssuedRequestId, RequestIds};
-pub use services::leases::fenced::{FencedProgram, fenced_lease_id, is_fenced, ordinary_lease_id};
+pub use services::leases::fenced::{FencedProgram, is_fenced, ordinary_lease_id};
 pub use services::leases::request::HeartbeatOutcome;
 pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};
 pub use services::leases::sessions::{SessionGrant, Sessions};

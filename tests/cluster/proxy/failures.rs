@@ -5,16 +5,13 @@ use std::time::Duration;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{CompactionRequest, MemberListRequest, WatchResponse};
-use quorate_local::ClusterConfig;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::process::{Proxy, channel, free_address, send_http};
 use super::traffic::Traffic;
-use super::{current_replica, get, pause_current_replica, put, receive, watch, with_headers};
-use crate::support::{
-    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, kill, terminate, test_dir, wait_for_exit,
-};
+use super::{current_replica, pause_current_replica, put, receive, watch, with_headers};
+use crate::support::{LONG_TIMEOUT, TestCluster, kill, terminate, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
@@ -158,75 +155,4 @@ async fn the_member_list_names_only_the_proxy() {
         3,
         "{list}"
     );
-}
-
-/// Tests with old replicas, which cannot deduplicate writes by request id. `tests/full upgrade` runs them.
-mod upgrade {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs the released binary; run tests/full upgrade"]
-    async fn a_write_is_never_resent_to_a_replica_without_request_ids() {
-        let directory = test_dir();
-        let program = directory.path().join("quorate");
-        let released = std::env::var_os("QUORATE_RELEASED_BINARY").expect("the released binary");
-        std::os::unix::fs::symlink(released, &program).unwrap();
-        let config = ClusterConfig::new(&program, directory.path());
-        let cluster = TestCluster::start_in_dir(directory, 3, |_| config).await;
-        // Only 0.2.0 is relevant: the proxy supports no earlier release, and later releases have request ids.
-        let client = cluster.client().unwrap();
-        let status = client.cluster().status(cluster.processes()[0].node()).await;
-        drop(client);
-        if status.unwrap().version != "0.2.0" {
-            return;
-        }
-        let proxy = Proxy::start(&cluster.seeds()).await;
-        let (mut kv, mut events) = (
-            KvClient::new(proxy.channel()),
-            watch(proxy.channel(), "key", &[]).await,
-        );
-        kv.put(put("key")).await.unwrap();
-
-        // The write waits in the frozen replica's socket, and is applied there or not at all.
-        let paused = current_replica(&cluster, &proxy).await;
-        paused.pause().unwrap();
-        let mut writer = kv.clone();
-        let write = tokio::spawn(async move { writer.put(put("key")).await });
-        proxy.wait_for_switch_from(paused.node().0).await;
-        kv.put(put("other")).await.unwrap();
-        assert_eq!(get(&proxy.channel(), "key").await.unwrap().version, 1);
-        paused.resume().unwrap();
-        write.await.unwrap().unwrap();
-        let direct = channel(&paused.client_address());
-        assert_eq!(get(&direct, "key").await.unwrap().version, 2);
-        for version in [1, 2] {
-            assert_eq!(
-                receive(&mut events).await.events[0].kv.as_ref().unwrap().version,
-                version
-            );
-        }
-
-        // The proxy moves to the first upgraded replica. Once two are upgraded, it can resend writes.
-        std::fs::remove_file(&program).unwrap();
-        std::os::unix::fs::symlink(QUORATE_BIN, &program).unwrap();
-        let old = current_replica(&cluster, &proxy).await;
-        for process in cluster
-            .processes()
-            .iter()
-            .filter(|process| process.node() != old.node())
-        {
-            terminate(process).await;
-            cluster.restart(process).await;
-            WAIT.until("another replica", async || {
-                proxy.current_replica_id().await != old.node().0
-            })
-            .await;
-        }
-        let traffic = Traffic::start(&proxy).await;
-        terminate(old).await;
-        cluster.restart(old).await;
-        pause_current_replica(&cluster, &proxy).await;
-        traffic.progress().await;
-        traffic.check(&proxy).await;
-    }
 }

@@ -1,7 +1,6 @@
 //! Proxies and replicas of different releases. `tests/full upgrade` runs these tests.
 
 use std::os::unix::fs::symlink;
-use std::process::Command;
 
 use quorate_local::ClusterConfig;
 use rustix::process::Signal;
@@ -12,35 +11,26 @@ use super::process::{Proxy, free_address};
 use super::traffic::Traffic;
 use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, terminate, test_dir};
 
-/// `None` for the releases that had no proxy.
-fn released_binary() -> Option<String> {
-    let binary = std::env::var("QUORATE_RELEASED_BINARY").expect("the released binary");
-    let help = Command::new(&binary).args(["proxy", "--help"]).output().unwrap();
-    help.status.success().then_some(binary)
+fn released_binary() -> String {
+    std::env::var("QUORATE_RELEASED_BINARY").expect("the released binary")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
 async fn an_old_proxy_hides_failures_of_old_and_new_replicas() {
-    if let Some(released) = released_binary() {
-        upgrade_behind(&released, &released).await;
-    }
+    upgrade_behind(&released_binary(), &released_binary()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
 async fn a_new_proxy_hides_failures_of_old_and_new_replicas() {
-    if let Some(released) = released_binary() {
-        upgrade_behind(QUORATE_BIN, &released).await;
-    }
+    upgrade_behind(QUORATE_BIN, &released_binary()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary; run tests/full upgrade"]
 async fn a_standby_takes_over_early_in_any_mix_of_releases() {
-    let Some(released) = released_binary() else {
-        return;
-    };
+    let released = released_binary();
     let (old, new) = (released.as_str(), QUORATE_BIN);
     for (replica, active, standby, waits_by) in [
         (new, new, old, "watch"),

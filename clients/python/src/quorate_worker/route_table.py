@@ -21,8 +21,6 @@ from .topology import WARNING_SECONDS, Topology
 log = logging.getLogger(__name__)
 # The limit doubles after each silence, because the cause may be a slow link or a busy cluster.
 SILENCE_SECONDS_MIN, SILENCE_SECONDS_MAX = 3, 24
-# How long to look for an upgraded replica.
-UPGRADE_SEARCH_SECONDS = 3
 # A wrong password costs the replica a hash.
 REJECTED_PAUSE_SECONDS = 3
 
@@ -63,7 +61,7 @@ class RouteTable:
         raise grpc.aio.UsageError("the routes or their channel are closed")
 
     async def _follow(self) -> None:
-        delay, search_began = 0.0, time.monotonic()
+        delay = 0.0
         while not self._topology.closed:
             began, code, rejected = time.monotonic(), None, False
             try:
@@ -72,11 +70,6 @@ class RouteTable:
                 code, why = error.code(), error.details() or ""
                 rejected = code in FINAL_CODES or is_too_large(error)
             now = time.monotonic()
-            if code == StatusCode.UNIMPLEMENTED:
-                why = "routes need a replica of Quorate 0.5.0 or later"
-                rejected = now - search_began > UPGRADE_SEARCH_SECONDS
-            else:
-                search_began = now
             if code and rejected and not self.position:
                 raise Rejected(code.name, why)
             if now > max(self.current_at, self._warned_at) + WARNING_SECONDS:

@@ -150,7 +150,7 @@ class Session:
             for start in range(0, len(advanced), REPORTS_PER_MESSAGE):
                 request = ReportProgressRequest(session_id=self._table.session_id, epoch=self._table.epoch)
                 request.advanced.extend(advanced[start : start + REPORTS_PER_MESSAGE])
-                # An older cluster lacks the call, and the stream reports a session that has ended.
+                # The stream reports a session that has ended.
                 with contextlib.suppress(Rejected):
                     await self._coordinator.read(lambda q: q.worker_health.ReportProgress, request)
 

@@ -26,7 +26,7 @@ const KINDS: [ResourceKind; 7] = [
     ResourceKind::Load,
     ResourceKind::Index,
 ];
-/// The pause after a replica has rejected the watch, perhaps because it runs an older version.
+/// The pause after a replica has rejected the watch.
 const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(1);
 
 /// The catalog cache of one client, shared with the task that updates it.

@@ -71,7 +71,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Each stream stays in `slot` until the next is open: a leader before release 0.8.0 takes its end for a crash.
+    /// Each stream stays in `slot` until the next is open, because it may still work.
     async fn keep_session(
         &mut self,
         topology: &Topology,

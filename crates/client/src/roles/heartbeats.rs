@@ -62,20 +62,7 @@ pub(super) async fn send(
         timeout,
     );
     let response = caller.call::<v1::RoleHeartbeatResponse>(options, request).await;
-    response
-        .map(tonic::Response::into_inner)
-        .map_err(with_version_hint)
-}
-
-/// Adds a hint to a protocol error: a leader of an earlier version does not have the `Roles` service.
-pub(super) fn with_version_hint(error: Error) -> Error {
-    match error {
-        Error::Protocol { message, source } => Error::Protocol {
-            message: format!("{message}; roles need release 0.2.0 or later on every replica"),
-            source,
-        },
-        other => other,
-    }
+    response.map(tonic::Response::into_inner)
 }
 
 /// Sends heartbeats after `request`, which registered the candidate. Never returns.

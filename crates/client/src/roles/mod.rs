@@ -80,7 +80,7 @@ impl Roles {
         let read = self
             .handle
             .call_leader("/quorate.v1.Roles/List", v1::ListRolesRequest { role });
-        let response: v1::ListRolesResponse = read.await.map_err(heartbeats::with_version_hint)?;
+        let response: v1::ListRolesResponse = read.await?;
         Ok(response.roles)
     }
 

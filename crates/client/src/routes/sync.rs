@@ -9,7 +9,7 @@ use quorate_api::v1;
 use quorate_api::v1::pool_routes_client::PoolRoutesClient;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::table::{Changes, Table};
 use crate::call::{AttemptResult, Failure, Router, Target};
@@ -21,8 +21,6 @@ use crate::transport::Transport;
 /// The limit doubles after each silence, because the cause may be a slow link or a busy cluster.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(24);
-/// How long to look for an upgraded replica.
-const UPGRADE_SEARCH: Duration = Duration::from_secs(3);
 /// A wrong password costs the replica a hash.
 const REJECTED_PAUSE: Duration = Duration::from_secs(3);
 
@@ -54,7 +52,6 @@ struct Subscription<'a> {
 
 impl Subscription<'_> {
     async fn follow(&mut self, mut router: Router) {
-        let mut unimplemented_since = None;
         while let Some(route) = router.next_route().await {
             let began = Instant::now();
             let status = match router
@@ -68,14 +65,8 @@ impl Subscription<'_> {
                 router.reset_backoff();
             }
             router.on_failure(&route);
-            unimplemented_since =
-                (status.code() == Code::Unimplemented).then(|| unimplemented_since.unwrap_or(began));
-            let (is_rejected, error) = match (unimplemented_since, Failure::classify(&status)) {
-                (Some(since), _) => (
-                    since.elapsed() > UPGRADE_SEARCH,
-                    Error::protocol("routes need a replica of Quorate 0.5.0 or later"),
-                ),
-                (None, Failure::Final(error) | Failure::Protocol(error)) => (true, error),
+            let (is_rejected, error) = match Failure::classify(&status) {
+                Failure::Final(error) | Failure::Protocol(error) => (true, error),
                 _ => {
                     let why = format!("{}: {}", route.address, describe_status(&status));
                     (

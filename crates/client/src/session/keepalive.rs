@@ -56,7 +56,7 @@ impl KeepaliveTask {
     pub(super) async fn run(mut self, mut stream: Box<SessionStream>) {
         let mut router = Router::new(&self.core.topology, Target::Leader).with_longer_pause();
         let end = loop {
-            // The old stream stays until there is a new one: a leader before release 0.8.0 takes its end for a crash.
+            // The old stream stays until there is a new one, because it may still work.
             match Box::pin(self.serve_and_replace(&mut router, &mut stream)).await {
                 Ok(next) => stream = next,
                 Err(end) => break end,

@@ -321,15 +321,6 @@ impl WorkerBuilder {
             .session(self.worker, self.ttl)
             .with_assignments(Arc::clone(&assignments));
         let session = opening.open().await?;
-        if is_strict {
-            // An earlier release would ignore the strict mode, and does not have this call.
-            let request = v1::GetTokensRequest {
-                session_id: session.id(),
-                epoch: session.epoch().0,
-                work: Vec::new(),
-            };
-            self.client.workers().get_tokens(request).await?;
-        }
         let (state_sender, states) = watch::channel(WorkerState::new(*session.state().borrow(), false));
         let runner = HandlerRunner {
             assignments: Arc::clone(&assignments),

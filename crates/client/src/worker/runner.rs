@@ -173,7 +173,7 @@ async fn report_progress(
                 epoch: fence.epoch.0,
                 advanced: advanced.to_vec(),
             };
-            // The next report replaces a lost one, and releases without this method have no deadlines.
+            // The next report replaces a lost one.
             let _ = service.report_progress(request).await;
         }
     }

@@ -16,7 +16,6 @@ pub(crate) mod policy;
 #[cfg(test)]
 mod tests;
 
-use futures_util::TryStreamExt;
 use quorate_api::etcdserverpb::lease_server;
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseLeasesResponse,
@@ -26,7 +25,7 @@ use quorate_host::request::{Fact, note};
 use quorate_host::{Connection, entropy};
 use quorate_kv::{KvCommand, KvReply, KvRequirement};
 use quorate_machine::{Command, Reply};
-use quorate_replica::{FencedProgram, is_fenced};
+use quorate_replica::FencedProgram;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
@@ -141,14 +140,9 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         };
         // An in-process call has no connection that could break.
         let connection = request.extensions().get::<Connection>().cloned();
-        let tracked = self.tracker.as_ref().zip(connection.clone());
+        let tracked = self.tracker.as_ref().zip(connection);
         let tracked = tracked.map(|(tracker, connection)| tracker.track_stream(connection));
         let (requests, shutdown) = (request.into_inner(), self.shutdown.clone());
-        let requests = requests.inspect_ok(move |renewal| {
-            if let Some(connection) = connection.as_ref().filter(|_| is_fenced(renewal.id)) {
-                connection.mark_fenced();
-            }
-        });
         Ok(Response::new(keep_alive::responses(
             renewer, requests, shutdown, tracked,
         )))

@@ -15,15 +15,13 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use http::HeaderValue;
 use parking_lot::Mutex;
-use quorate_api::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-};
+use quorate_api::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse};
 use quorate_etcd::limits::LEASE_TTL_S_MIN;
 use quorate_etcd::proxy::{
     FENCED_PROGRAM_HEADER, HEARTBEAT_PATH, HeartbeatRequest, HeartbeatResponse, LEASE_SECRET_HEADER,
 };
 use quorate_host::entropy;
-use quorate_replica::{FencedProgram, fenced_lease_id};
+use quorate_replica::FencedProgram;
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -33,8 +31,7 @@ use tonic::Status;
 use crate::call::CallKind;
 use crate::caller::Caller;
 use crate::client_activity::ClientActivity;
-use crate::features;
-use crate::grpc::{self, LEASE_GRANT, LEASE_KEEP_ALIVE};
+use crate::grpc::{self, LEASE_GRANT};
 use crate::limits::RENEWED_CHILD_LEASES_MAX;
 use crate::upstream::Upstream;
 use declared_keys::DeclaredKeys;
@@ -112,14 +109,7 @@ impl Fence {
         }
         let requested_s = u64::try_from(request.ttl).unwrap_or(0);
         let requested_s = requested_s.clamp(LEASE_TTL_S_MIN, KV_LEASE_TTL_S_MAX);
-        let (id, ttl_s) = if features::read(&self.upstream, caller.deadline)
-            .await?
-            .has_evictions
-        {
-            (self.unused_lease_id(), requested_s.max(self.ttl.as_secs()))
-        } else {
-            (fenced_lease_id(entropy::random_u64()), self.ttl.as_secs())
-        };
+        let (id, ttl_s) = (self.unused_lease_id(), requested_s.max(self.ttl.as_secs()));
         let (grant, mut sent) = (
             LeaseGrantRequest {
                 id,
@@ -274,24 +264,12 @@ impl Fence {
         caller: &Caller,
         unresponsive: Duration,
     ) -> Result<HeartbeatResponse, Status> {
-        let upstream = &self.upstream;
-        if FencedProgram::of(lease).is_some() {
-            let unresponsive_ms = u64::try_from(unresponsive.as_millis()).unwrap_or(u64::MAX);
-            let request = HeartbeatRequest {
-                lease,
-                unresponsive_ms,
-            };
-            return upstream
-                .unary(caller, CallKind::Read, HEARTBEAT_PATH, &request)
-                .await;
-        }
-        let request = LeaseKeepAliveRequest { id: lease };
-        let renewed: LeaseKeepAliveResponse = upstream
-            .unary(caller, CallKind::Read, LEASE_KEEP_ALIVE, &request)
-            .await?;
-        Ok(HeartbeatResponse {
-            ttl_s: u64::try_from(renewed.ttl).ok().filter(|ttl_s| *ttl_s > 0),
-            ..HeartbeatResponse::default()
-        })
+        let request = HeartbeatRequest {
+            lease,
+            unresponsive_ms: u64::try_from(unresponsive.as_millis()).unwrap_or(u64::MAX),
+        };
+        self.upstream
+            .unary(caller, CallKind::Read, HEARTBEAT_PATH, &request)
+            .await
     }
 }

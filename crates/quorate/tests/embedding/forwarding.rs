@@ -202,7 +202,7 @@ async fn an_unknown_outcome_is_in_the_trailers_for_each_form_of_the_header_at_ea
             assert_eq!(outcome(&response.message().await.unwrap_err()), "unknown");
         }
     }
-    // Rust clients before 0.7.0 send no such header, and resend only after an error in the headers.
+    // The proxy sends no such header, and resends only after an error in the headers.
     let request = Request::new(stream::iter([String::new()]));
     let response = open(cluster.channel(leader), "/test.Echo/Unary", request).await;
     assert_eq!(outcome(&response.unwrap_err()), "unknown");

@@ -72,7 +72,7 @@ impl Forwarder {
     /// No handler sees the header, so none passes it on to a call of its own.
     ///
     /// Every response to a call with the header is protected from a mesh's retry, whichever replica serves it. Other
-    /// callers keep their errors in the headers: Rust clients before 0.7.0 and the proxy look for them there.
+    /// callers keep their errors in the headers: the proxy looks for them there.
     #[must_use]
     pub fn call(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let Some(header) = request.headers_mut().remove(HEADER) else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::{Client, Error, v1};
+use quorate_client::{Client, v1};
 use serde::Serialize;
 
 use super::work_id::WorkId;
@@ -56,11 +56,7 @@ pub(super) async fn sick_workers(client: &Client) -> Result<BTreeMap<u64, Vec<v1
     loop {
         let after_worker_id = all.last_key_value().map_or(0, |(id, _)| *id);
         let request = v1::ListSickWorkersRequest { after_worker_id };
-        let page = match client.workers().list_sick_workers(request).await {
-            // Releases before 0.4.0 do not have the service.
-            Err(Error::Protocol { message, .. }) if message.contains("Unimplemented") => return Ok(all),
-            page => page?,
-        };
+        let page = client.workers().list_sick_workers(request).await?;
         for sick in page.workers {
             all.entry(sick.worker_id).or_default().push(sick);
         }

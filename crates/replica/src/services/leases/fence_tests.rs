@@ -197,7 +197,11 @@ async fn a_program_is_replaced_early_only_if_it_alone_is_silent_and_a_standby_wa
 
 #[tokio::test(start_paused = true)]
 async fn no_kind_of_lease_ages_while_the_leader_is_paused() {
-    let leases = [1, crate::fenced_lease_id(1), program(1).lease_id(1)];
+    let leases = [
+        1,
+        crate::services::leases::fenced::fenced_lease_id(1),
+        program(1).lease_id(1),
+    ];
     let (lessor, image) = leader_with(&leases);
     lessor.record_availability();
     advance(Duration::from_secs(60)).await;

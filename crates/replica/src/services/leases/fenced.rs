@@ -6,7 +6,7 @@
 //! | Short | 23 prefix, 40 random | At its TTL, which is the fence's |
 //! | Of a [`FencedProgram`] | 23 prefix, 6 fence TTL, 20 random per program, 14 serial | At its TTL, or by [eviction](super::eviction) |
 //!
-//! A proxy grants short leases if it or the cluster predates feature level 11.
+//! Short leases exist only in data that was stored below feature level 11.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const TTL_S_MAX: u64 = (1 << (PREFIX_SHIFT - TTL_SHIFT)) - 1;
 const SERIAL_MASK: i64 = (1 << 14) - 1;
 
 /// Returns the id of a short fenced lease.
-#[must_use]
-pub fn fenced_lease_id(random: u64) -> i64 {
+#[cfg(test)]
+pub(crate) fn fenced_lease_id(random: u64) -> i64 {
     SHORT_PREFIX << PREFIX_SHIFT | (random >> (u64::BITS - PREFIX_SHIFT)).cast_signed()
 }
 

@@ -37,7 +37,10 @@ fn with_sessions(count: u64) -> StateImage {
 // The proxy suspends a fenced lease's holder before the TTL ends, so it relies on the exact TTL.
 async fn a_fenced_lease_is_neither_shortened_nor_extended() {
     const TTL: Duration = Duration::from_secs(10);
-    let (fenced, follower) = (crate::fenced_lease_id(u64::MAX), NodeId(2));
+    let (fenced, follower) = (
+        crate::services::leases::fenced::fenced_lease_id(u64::MAX),
+        NodeId(2),
+    );
     // Whether the connection breaks, the unresponsive replicas, and when an ordinary lease ends.
     let cases = [
         (true, vec![], Duration::from_secs(1)),
