@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate::{Coordinator, MemoryLatency};
 use quorate_client::{Client, PoolWorker, RoleState, Session, SessionState, Worker, v1};
 use quorate_host::Network;
+use quorate_test_network::Flow;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
@@ -219,10 +220,14 @@ async fn a_busy_leader_a_slow_link_or_a_full_connection_changes_no_path() {
     let (session, leader) = (setup.open_session().await, setup.leader);
     let mut states = session.state();
     states.mark_unchanged();
-    let cases: [Box<dyn Fn(&mut Packet, usize) -> bool + Send>; 3] = [
-        Box::new(move |packet, _| packet.host == leader),
-        Box::new(|packet, _| packet.dialler.is_none()),
-        Box::new(move |packet, open| packet.host == leader && packet.connection <= open),
+    // A busy leader is slow for forwarded calls too. Raft's connections are open already, so they stay as they are.
+    setup.network.inner.settings().relayed_ports = Some(&[2379, 2380]);
+    let is_to_leader = move |flow: Flow| flow.callee as u64 == leader;
+    let is_from_client = |flow: Flow| flow.caller == usize::MAX;
+    let cases: [Box<dyn Fn(Flow, usize) -> bool + Send>; 3] = [
+        Box::new(move |flow, _| is_to_leader(flow)),
+        Box::new(move |flow, _| is_from_client(flow)),
+        Box::new(move |flow, open| is_from_client(flow) && is_to_leader(flow) && flow.connection <= open),
     ];
     for (case, is_slow) in cases.into_iter().enumerate() {
         // This network has no TCP counters, so a full connection that is silent for longer counts as forgotten.
@@ -230,7 +235,8 @@ async fn a_busy_leader_a_slow_link_or_a_full_connection_changes_no_path() {
         let open = setup.network.last_connection();
         setup
             .network
-            .set_fault(move |packet| match is_slow(packet, open) {
+            .inner
+            .set_fault(move |flow, _| match is_slow(flow, open) {
                 true => Action::Delay(delay),
                 false => Action::Pass,
             });

@@ -139,6 +139,11 @@ impl v1::cluster_server::Cluster for OtherClusterReplica {
             cluster_id: vec![8; 16],
             node_id: 1,
             term: 99,
+            members: vec![v1::MemberInfo {
+                node_id: 1,
+                client_address: "other:1".to_owned(),
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let reports = stream::iter([Ok(topology)]).chain(stream::pending());

@@ -10,7 +10,7 @@ use quorate::{Network, Tcp};
 use quorate_api::etcdserverpb::WatchResponse;
 use quorate_api::{BytesCodec, v1};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
