@@ -21,10 +21,11 @@ ROOT = Login("root", "secret")
 
 
 class RightsCluster(Cluster):
-    """A cluster with authentication, which starts without the two settings."""
+    """A cluster with authentication, which starts with both settings off."""
 
     def __init__(self, program: str, directory: Path) -> None:
         super().__init__(program, directory, login=ROOT)
+        self.settings["require_permissions"] = "false"
         self.operator_addresses: dict[str, str] = {}
 
     def etcdctl(self, command: str) -> None:
@@ -40,7 +41,7 @@ class RightsCluster(Cluster):
 
     def start_again(self, name: str) -> None:
         address = self.operator_addresses.get(name)
-        self.start(name, operator_address=address, require_permissions="true" if address else None)
+        self.start(name, operator_address=address, require_permissions="true" if address else "false")
         launcher.wait_for(f"{name} to be ready", lambda: self.fetch(name, "/readyz"), OSError)
 
     def turn_settings_on(self, name: str) -> None:

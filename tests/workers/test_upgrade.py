@@ -1,14 +1,19 @@
 """The workers of the previous release keep their items in a rolling upgrade. `tests/full upgrade` runs this."""
 
+import os
 import signal
 import subprocess
+import time
+from pathlib import Path
 
 import launcher
 import pytest
 from pools import RELEASED_PROGRAMS, Pool
-from replicas import ENVIRONMENT, WAIT_SECONDS, Cluster
+from quorate_worker import Login
+from replicas import ENVIRONMENT, WAIT_SECONDS, Cluster, wait_for
 
 pytestmark = pytest.mark.slow
+ROLE_TTL = 10
 
 
 @pytest.mark.parametrize("program", RELEASED_PROGRAMS, indirect=True)
@@ -39,3 +44,37 @@ def test_released_workers_keep_their_items(built, program, tmp_path):
         cluster.kill(cluster.leader())
         add_item()
         assert [event.what for event in pool.events] == len(runs) * ["start"]
+
+
+@pytest.mark.parametrize("require_login", ["false", "true"])
+@pytest.mark.parametrize("program", RELEASED_PROGRAMS, indirect=True)
+def test_a_worker_and_a_role_without_grants_outlast_the_upgrade(built, program, tmp_path, require_login):
+    # The previous release states the setting only to turn it on. Without it, a role's holder needs no login.
+    flags, login = (["--require-login=true"], ["--user=worker:word"]) if require_login == "true" else ([], [])
+    with Cluster(built("released"), tmp_path, flags=flags, login=Login("root", "secret")) as cluster, Pool(cluster, program) as pool:
+        cluster.wait_until_whole()
+        etcdctl = [Path(os.environ["QUORATE_ETCD_BIN"], "etcdctl"), f"--endpoints={cluster.seeds}", f"--command-timeout={WAIT_SECONDS}s"]
+        for command in ("user add root:secret", "user grant-role root root", "user add worker:word", "auth enable"):
+            subprocess.run([*etcdctl, *command.split()], check=True, env=ENVIRONMENT)
+        pool.put("a")
+        pool.start("one", QUORATE_USER="worker:word")
+        runs = pool.settle(one=1)
+        role = ["run", "--role=r", f"--ttl={ROLE_TTL}s", f"--seeds={cluster.seeds}", *login]
+        cluster.spawn("role", [built("released"), *role, "--", "sh", "-c", "echo HOLDS; exec sleep 600"])
+        wait_for(lambda: "HOLDS" in cluster.log("role").splitlines())
+
+        cluster.server = [built("quorate"), "serve", "--open-peer-port=true", "--open-client-port=true"]
+        for name in cluster.members:
+            cluster.stop(name, by=signal.SIGTERM)
+            cluster.start(name, require_login="true" if flags else None)
+            assert cluster.processes[name].wait(WAIT_SECONDS) == 2
+            assert "require_permissions" in cluster.log(name)
+            cluster.start(name, require_login=require_login, require_permissions="false")
+            launcher.wait_for("the replica", lambda name=name: cluster.fetch(name, "/readyz"), OSError)
+        cluster.kill(cluster.leader())
+        pool.put("b")
+        assert runs < pool.settle(one=2)
+        # A holder that was denied would have stopped by now.
+        time.sleep(ROLE_TTL)
+        assert cluster.processes["role"].poll() is None and "released the role" not in cluster.log("role")
+        assert cluster.log("role").splitlines().count("HOLDS") == 1
