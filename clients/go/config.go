@@ -62,6 +62,6 @@ func (c Config) password() (string, error) {
 	case c.Password != "":
 		return c.Password, nil
 	}
-	content, err := os.ReadFile(c.PasswordFile)
-	return strings.TrimRight(strings.TrimPrefix(string(content), "\ufeff"), "\r\n"), err
+	content, err := readText(c.PasswordFile)
+	return strings.TrimRight(string(content), "\r\n"), err
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 
 	"google.golang.org/grpc/credentials"
 )
@@ -21,7 +20,7 @@ func (f tlsFiles) load() (credentials.TransportCredentials, error) {
 	if f.ca == "" || (f.cert == "") != (f.key == "") {
 		return nil, errors.New("TLS needs QUORATE_TLS_CA, and both or neither of QUORATE_TLS_CERT and QUORATE_TLS_KEY")
 	}
-	pem, err := os.ReadFile(f.ca)
+	pem, err := readText(f.ca)
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +29,7 @@ func (f tlsFiles) load() (credentials.TransportCredentials, error) {
 		return nil, fmt.Errorf("%s has no PEM certificate", f.ca)
 	}
 	if f.cert != "" {
-		pair, err := tls.LoadX509KeyPair(f.cert, f.key)
+		pair, err := f.loadKeyPair()
 		if err != nil {
 			return nil, err
 		}
@@ -38,6 +37,18 @@ func (f tlsFiles) load() (credentials.TransportCredentials, error) {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
 	return credentials.NewTLS(config), nil
+}
+
+func (f tlsFiles) loadKeyPair() (tls.Certificate, error) {
+	cert, err := readText(f.cert)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := readText(f.key)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
 }
 
 // reloadingCredentials read the files for each handshake, because a tls.Config has no callback for its RootCAs.

@@ -1,5 +1,6 @@
 """Seeds, certificates and passwords, given directly or by the variables of the command line."""
 
+import codecs
 import os
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -43,12 +44,22 @@ class Login:
 
     def current_password(self) -> str:
         if self.password_file:
-            return Path(self.password_file).read_bytes().decode("utf-8-sig").rstrip("\r\n")
+            return read_text(self.password_file).rstrip("\r\n")
         return self.password
 
 
-def read_pem(path: str | Path) -> bytes:
+def read_text(path: str | Path) -> str:
     content = Path(path).read_bytes()
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        return content.decode("utf-16" if is_utf16 else "utf-8-sig")
+    except UnicodeDecodeError:
+        # That error holds the content, which may be a secret.
+        raise ValueError(f"{path} is neither UTF-8 nor UTF-16 with a byte order mark") from None
+
+
+def read_pem(path: str | Path) -> bytes:
+    content = read_text(path).encode()
     if b"-----BEGIN " not in content:
         raise ValueError(f"{path} is not a PEM file")
     return content

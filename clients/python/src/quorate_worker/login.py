@@ -63,7 +63,7 @@ class Token:
         if self._paused_until is not None:
             rejected = self._password
             # A file that is being replaced can be missing, empty or cut within a character.
-            with contextlib.suppress(OSError, UnicodeDecodeError):
+            with contextlib.suppress(OSError, ValueError):
                 self._password = self._login.current_password() or rejected
             if self._password != rejected or time.monotonic() >= self._paused_until:
                 self._paused_until = None
