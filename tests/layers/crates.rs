@@ -12,7 +12,8 @@ use crate::source::read_crate;
 const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     ("quorate-types", &[]),
     ("quorate-host", &[]),
-    ("quorate-tls", &["quorate-host"]),
+    ("quorate-text-file", &[]),
+    ("quorate-tls", &["quorate-host", "quorate-text-file"]),
     ("quorate-format", &["quorate-types"]),
     ("quorate-state", &["quorate-types", "quorate-format"]),
     (
@@ -102,7 +103,13 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     ),
     (
         "quorate-client",
-        &["quorate-types", "quorate-host", "quorate-tls", "quorate-api"],
+        &[
+            "quorate-types",
+            "quorate-host",
+            "quorate-text-file",
+            "quorate-tls",
+            "quorate-api",
+        ],
     ),
     ("quorate-local", &["quorate-types", "quorate-client"]),
     (
@@ -129,7 +136,13 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
     ),
     (
         "quorate-config",
-        &["quorate-types", "quorate-tls", "quorate-replica", "quorate-etcd"],
+        &[
+            "quorate-types",
+            "quorate-text-file",
+            "quorate-tls",
+            "quorate-replica",
+            "quorate-etcd",
+        ],
     ),
     (
         "quorate-process",
@@ -206,6 +219,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate-proxy",
             "quorate-server",
             "quorate-supervisor",
+            "quorate-text-file",
             "quorate-workers",
             "quorate",
         ],
@@ -242,6 +256,7 @@ const RESTRICTED_DEPS: &[(&str, &[&str])] = &[
             "quorate-bench-etcd",
         ],
     ),
+    ("encoding_rs", &["quorate-text-file"]),
     ("rustls", &["quorate-tls"]),
     ("ring", &["quorate-etcd", "quorate-tls"]),
     ("tokio-rustls", &["quorate-tls"]),

@@ -276,19 +276,14 @@ impl quorate_kubernetes::ClientSettings for ConnectionFlags {
         self.deadline()
     }
 
-    /// Strips a byte order mark and trailing newlines from the password, as the client library does.
     fn root_password(&self) -> Result<String, Error> {
         let (Some("root"), Some(path)) = (self.user.as_deref(), &self.password_file) else {
             return Err(Error::Usage(
                 "--enable-auth needs --user root and --password-file".to_owned(),
             ));
         };
-        let text = std::fs::read_to_string(path)
-            .map_err(|error| Error::Usage(format!("--password-file: {}: {error}", path.display())))?;
-        Ok(text
-            .trim_start_matches('\u{feff}')
-            .trim_end_matches(['\r', '\n'])
-            .to_owned())
+        quorate_text_file::read_secret(path)
+            .map_err(|error| Error::Usage(format!("--password-file: {}: {error}", path.display())))
     }
 
     fn convert_error(&self, client_error: quorate_client::Error) -> Error {

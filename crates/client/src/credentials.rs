@@ -2,15 +2,12 @@
 
 use std::env::{self, VarError};
 use std::fmt;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 
 const USER_VARIABLE: &str = "QUORATE_USER";
 const PASSWORD_FILE_VARIABLE: &str = "QUORATE_PASSWORD_FILE";
-const PASSWORD_FILE_BYTES_MAX: u64 = 4096;
 
 /// The name and password of an etcd user, for [`Builder::credentials`](crate::Builder::credentials).
 #[derive(Clone, Eq)]
@@ -46,9 +43,9 @@ impl Credentials {
     }
 
     /// Parses `name:password`, or `name` together with a file that holds the password. The password may
-    /// contain colons. The file's byte order mark and trailing line endings are ignored. A client rereads the
-    /// file when the cluster rejects the password. If it has logged in before, its calls and sessions then wait
-    /// for the right one.
+    /// contain colons. The file is UTF-8, or UTF-16 with a byte order mark, and its trailing line endings are
+    /// ignored. A client rereads the file when the cluster rejects the password. If it has logged in before, its
+    /// calls and sessions then wait for the right one.
     ///
     /// Fails with [`Error::Invalid`] if the name or password is missing, the password is given twice, or the
     /// file is unreadable. No error contains the password.
@@ -117,18 +114,8 @@ fn variable(name: &str) -> Result<Option<String>, Error> {
 }
 
 fn read_password(path: &Path) -> Result<String, Error> {
-    let invalid = |why: &str| Error::invalid("password-file", format!("{}: {why}", path.display()));
-    let mut text = String::new();
-    let read =
-        File::open(path).and_then(|file| file.take(PASSWORD_FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    let bytes = read.map_err(|error| invalid(&error.to_string()))?;
-    if bytes as u64 > PASSWORD_FILE_BYTES_MAX {
-        return Err(invalid("the file is too large for a password"));
-    }
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
-        "" => Err(invalid("the file is empty")),
-        password => Ok(password.to_owned()),
-    }
+    quorate_text_file::read_secret(path)
+        .map_err(|error| Error::invalid("password-file", format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]

@@ -25,30 +25,11 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     if !metadata.is_file() {
         return Err(format!("the configuration {name} is not a file"));
     }
-    if metadata.len() > FILE_BYTES_MAX {
-        return Err(format!("the configuration file {name} is larger than 1 MiB"));
-    }
-    let bytes = std::fs::read(path).map_err(unreadable)?;
-    Ok(decode(&bytes))
-}
-
-/// Decodes UTF-8, or the UTF-16 that Windows tools write. Invalid bytes are harmless in comments, and
-/// rejected elsewhere.
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    }
+    quorate_text_file::read(path, FILE_BYTES_MAX).map_err(unreadable)
 }
 
 /// Parses the text of the file called `name`. An error is one line.
 pub(crate) fn parse(text: &str, name: &str) -> Result<RawSettings, String> {
-    let text = text.trim_start_matches('\u{feff}');
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut reader = Reader {
         text: &text,
@@ -106,9 +87,6 @@ impl Reader<'_> {
                 return Err(format!(
                     "a name of {origin} contains a comma, which is not supported"
                 ));
-            }
-            if text.contains(char::REPLACEMENT_CHARACTER) {
-                return Err(format!("{origin} is not UTF-8; save the file as UTF-8"));
             }
             self.values.set(setting.flag, text, origin);
         }
@@ -206,15 +184,16 @@ mod tests {
     fn common_encodings_and_line_endings_are_accepted() {
         let utf16 =
             |unit: fn(u16) -> [u8; 2]| "\u{feff}name = 'a'\r\n".encode_utf16().flat_map(unit).collect();
-        let cases: [Vec<u8>; 5] = [
+        let cases: [Vec<u8>; 4] = [
             "\u{feff}name = 'a'".into(),
             "# comment\rname = 'a'\r".into(),
-            b"# caf\xe9\nname = 'a'".into(),
             utf16(u16::to_le_bytes),
             utf16(u16::to_be_bytes),
         ];
+        let file = tempfile::NamedTempFile::new().unwrap();
         for bytes in cases {
-            let values = parse(&decode(&bytes), "f").unwrap();
+            std::fs::write(&file, &bytes).unwrap();
+            let values = read(file.path()).unwrap();
             assert_eq!(text(&values, "name").as_deref(), Some("a"), "{bytes:?}");
         }
     }
@@ -241,7 +220,6 @@ mod tests {
                 "line 2 of f is not valid TOML: duplicate key",
             ),
             ("name: a", "line 1 of f is not valid TOML"),
-            ("data_dir = 'caf\u{fffd}'", "is not UTF-8"),
             (&long, "line 1 of f is not valid TOML"),
             ("\u{1}\u{2}", "line 1 of f is not valid TOML"),
         ];
@@ -258,10 +236,12 @@ mod tests {
         let at = |name: &str| directory.path().join(name);
         let huge = std::fs::File::create(at("huge")).unwrap();
         huge.set_len(FILE_BYTES_MAX + 1).unwrap();
+        std::fs::write(at("latin1"), b"name = 'a'\n# caf\xe9").unwrap();
         for (name, want) in [
             ("missing", "cannot read"),
             (".", "is not a file"),
-            ("huge", "larger than 1 MiB"),
+            ("huge", "more than 1048576 bytes"),
+            ("latin1", "latin1: line 2 is not valid UTF-8"),
         ] {
             let why = read(&at(name)).expect_err(want);
             assert!(why.contains(want), "{why}");

@@ -111,7 +111,7 @@ fn rules_need(ca: FileKind) -> TlsError {
     TlsError::NotPem {
         file: ca,
         path: "(not set)".into(),
-        why: "is required for a revocation list or allowed names",
+        why: "is required for a revocation list or allowed names".to_owned(),
         wanted: "the certificates of the CA",
     }
 }

@@ -80,7 +80,7 @@ pub enum TlsError {
         /// Its path.
         path: PathBuf,
         /// What is wrong.
-        why: &'static str,
+        why: String,
         /// What should be in it.
         wanted: &'static str,
     },

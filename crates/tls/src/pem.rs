@@ -1,12 +1,10 @@
-//! Reads PEM files. Error messages never quote a file's content, because it may be a private key.
+//! Reads PEM files. Error messages quote only the label of a section, because the rest may be a private key.
 
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use der::asn1::AnyRef;
-use der::{Decode, Tag, Tagged};
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::error::{FileKind, TlsError};
@@ -15,7 +13,11 @@ use crate::error::{FileKind, TlsError};
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// Enough for about 500,000 revoked certificates.
 const CRL_BYTES_MAX: u64 = 32 * 1024 * 1024;
-const DAMAGED: &str = "is damaged or cut off";
+const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
+const LABEL_CHARS_MAX: usize = 40;
+/// The first byte of a revocation list in DER.
+const DER_SEQUENCE: u8 = 0x30;
 
 /// A file that was read. It does not implement `Debug`, because it may hold a private key.
 #[derive(Clone, PartialEq, Eq)]
@@ -65,41 +67,49 @@ impl PemFile {
 
     /// All certificates in the file, at least one.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        let text = normalized(&self.bytes);
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        match found {
-            Ok(found) if found.is_empty() => Err(self.format_error(&text, "holds no certificate")),
-            Ok(found) => Ok(found),
-            Err(_) => Err(self.bad_content(DAMAGED)),
-        }
+        self.sections("certificate")
     }
 
-    /// All revocation lists of a PEM file, or else the whole file, which may be one in DER.
+    /// The revocation lists of a PEM file, or the one of a DER file.
     pub(crate) fn revocation_lists(&self) -> Result<Vec<CertificateRevocationListDer<'_>>, TlsError> {
-        let text = normalized(&self.bytes);
-        let found: Result<Vec<_>, _> =
-            CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
-        match found {
-            Ok(found) if found.is_empty() => Ok(vec![self.bytes().into()]),
-            Ok(found) => Ok(found),
-            Err(_) => Err(self.bad_content(DAMAGED)),
+        match self.sections("revocation list") {
+            Err(_) if self.bytes.first() == Some(&DER_SEQUENCE) => Ok(vec![self.bytes().into()]),
+            lists => lists,
         }
     }
 
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        let text = normalized(&self.bytes);
-        match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
-            Ok(key) => Ok(key),
-            Err(_)
-                if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type:4,ENCRYPTED") =>
-            {
-                Err(self.bad_content(
-                    "is encrypted with a passphrase (decrypt it: openssl pkey -in FILE -out NEW)",
-                ))
-            }
-            Err(pem::Error::NoItemsFound) => Err(self.format_error(&text, "holds no private key")),
-            Err(_) => Err(self.bad_content(DAMAGED)),
+        Ok(self.sections("private key")?.swap_remove(0))
+    }
+
+    /// All sections of type `T`, at least one. Errors call them `name`.
+    fn sections<T: PemObject>(&self, name: &str) -> Result<Vec<T>, TlsError> {
+        let text = quorate_text_file::decode(&self.bytes).map_err(|error| {
+            self.bad_content(format!(
+                "holds no {name} as text: {error} (convert DER or PKCS#12 to PEM)"
+            ))
+        })?;
+        // The parser would skip such a section, and a CA or a revocation would be missing without notice.
+        if let Some(line) = line_with_misplaced_boundary(&text) {
+            return Err(self.bad_content(format!(
+                "has characters before {BEGIN}or {END}in line {line} (indentation, a lost line break or the byte order mark of a second file)"
+            )));
         }
+        let found: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
+        let why = match found {
+            Ok(found) if !found.is_empty() => return Ok(found),
+            // PKCS#8 says so in the label, and the older formats in a header.
+            _ if self.file == FileKind::Key && text.contains("ENCRYPTED") => {
+                "is encrypted with a passphrase (decrypt it: openssl pkey -in FILE -out NEW)".to_owned()
+            }
+            Err(_) => "is damaged or cut off".to_owned(),
+            Ok(_) if text.trim().is_empty() => "is empty".to_owned(),
+            Ok(_) => match first_label(&text) {
+                Some(label) => format!("holds no {name}: its first section is {label:?}"),
+                None => format!("holds no {name}: no line starts with {}", BEGIN.trim_end()),
+            },
+        };
+        Err(self.bad_content(why))
     }
 
     /// An error for content that rustls rejects.
@@ -111,44 +121,11 @@ impl PemFile {
         }
     }
 
-    /// Builds an error that names the actual format of a file that lacks the expected PEM section.
-    fn format_error(&self, text: &str, otherwise: &'static str) -> TlsError {
-        let is_key = self.file == FileKind::Key;
-        self.bad_content(match self.bytes[..] {
-            _ if self.bytes.trim_ascii().is_empty() => "is empty",
-            // A sequence that starts with the integer 3, the version of PKCS#12.
-            [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..] => {
-                "is a PKCS#12 archive (convert it: openssl pkcs12 -in FILE -nodes -out NEW)"
-            }
-            _ if AnyRef::from_der(&self.bytes).is_ok_and(|value| value.tag() == Tag::Sequence) => {
-                match is_key {
-                    true => "is in DER format (convert it: openssl pkey -inform der -in FILE -out NEW)",
-                    false => "is in DER format (convert it: openssl x509 -inform der -in FILE -out NEW)",
-                }
-            }
-            // "-----BEGIN" in base64, as in the manifest of a Kubernetes secret.
-            _ if text.starts_with("LS0tLS1CRUdJT") => "is base64-encoded (decode it: base64 -d FILE)",
-            _ if is_key && text.contains("BEGIN OPENSSH PRIVATE KEY") => {
-                "is an OpenSSH key (create a TLS key with openssl genpkey)"
-            }
-            _ if is_key && text.contains("PUBLIC KEY-----") => "holds a public key, not the private key",
-            _ if is_key => otherwise,
-            _ if text.contains("CERTIFICATE REQUEST-----") => "is a signing request (have the CA sign it)",
-            _ if text.contains("BEGIN TRUSTED CERTIFICATE") => {
-                "has OpenSSL trust settings (remove them: openssl x509 -in FILE -out NEW)"
-            }
-            _ if text.contains("BEGIN PKCS7") => {
-                "is a PKCS#7 bundle (convert it: openssl pkcs7 -print_certs -in FILE -out NEW)"
-            }
-            _ => otherwise,
-        })
-    }
-
-    pub(crate) fn bad_content(&self, why: &'static str) -> TlsError {
+    pub(crate) fn bad_content(&self, why: impl Into<String>) -> TlsError {
         TlsError::NotPem {
             file: self.file,
             path: self.path.clone(),
-            why,
+            why: why.into(),
             wanted: match self.file {
                 FileKind::Certificate => "the certificate and any intermediate certificates",
                 FileKind::Key => {
@@ -161,30 +138,27 @@ impl PemFile {
     }
 }
 
-/// Undoes what editors, YAML, JSON and `cat` do to PEM: byte order marks, UTF-16, indentation, and escaped or
-/// lost line breaks.
-fn normalized(bytes: &[u8]) -> String {
-    // PEM is ASCII, so this drops only byte order marks, the zero bytes of UTF-16, and parts of comments.
-    let ascii = bytes.iter().filter(|byte| (1..128).contains(*byte));
-    let text: String = ascii.map(|&byte| char::from(byte)).collect();
-    // A certificate that is commented out must not become trusted.
-    let lines = text
-        .split(['\n', '\r'])
-        .filter(|line| !line.trim_start().starts_with('#'));
-    let text = lines
-        .collect::<Vec<_>>()
-        .join("\n")
-        .replace("\\n", "\n")
-        .replace("\\r", "\n");
-    let mut pem = String::new();
-    for part in text.split("-----") {
-        if part.starts_with("BEGIN ") || part.starts_with("END ") {
-            pem.extend(["\n-----", part, "-----\n"]);
-        } else {
-            pem.extend(part.split_whitespace());
-        }
-    }
-    pem
+/// The number of the first line, other than a comment, that has a section's boundary after its start.
+fn line_with_misplaced_boundary(text: &str) -> Option<usize> {
+    let is_misplaced = |line: &str| {
+        !line.trim_start().starts_with('#')
+            && [BEGIN, END].iter().any(|boundary| line.rfind(boundary) > Some(0))
+    };
+    // The parser also ends a line at a lone carriage return.
+    let index = text.lines().position(|line| line.split('\r').any(is_misplaced))?;
+    Some(index + 1)
+}
+
+fn first_label(text: &str) -> Option<String> {
+    let rest = text
+        .split(['\r', '\n'])
+        .find_map(|line| line.strip_prefix(BEGIN))?;
+    Some(
+        rest.chars()
+            .take_while(|c| *c != '-')
+            .take(LABEL_CHARS_MAX)
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -192,7 +166,7 @@ mod tests {
     use quorate_testkit::certificates::{Authority, CertificateOptions};
 
     use super::*;
-    use crate::error::FileKind::{Ca, Certificate, Key};
+    use crate::error::FileKind::{Ca, Certificate, ClientCrl, Key};
 
     fn content(file: FileKind, bytes: impl Into<Vec<u8>>) -> PemFile {
         let (path, bytes) = ("file".into(), bytes.into());
@@ -200,32 +174,22 @@ mod tests {
     }
 
     #[test]
-    fn pem_loads_however_it_was_saved() {
+    fn pem_loads_as_windows_and_openssl_save_it() {
         let authority = Authority::new("ca");
         let issued = authority.issue(&CertificateOptions::LOOPBACK);
         let chain = issued.cert + &authority.pem();
-        let cases: [(&str, fn(&str) -> Vec<u8>); 13] = [
+        let cases: [(&str, fn(&str) -> Vec<u8>); 9] = [
             ("CRLF", |pem| pem.replace('\n', "\r\n").into()),
             ("CR", |pem| pem.replace('\n', "\r").into()),
-            ("byte order marks", |pem| {
-                pem.replace("-----BEGIN", "\u{feff}-----BEGIN").into()
-            }),
+            ("a byte order mark", |pem| format!("\u{feff}{pem}").into()),
             ("UTF-16", |pem| {
                 format!("\u{feff}{pem}")
                     .encode_utf16()
                     .flat_map(u16::to_le_bytes)
                     .collect()
             }),
-            ("indented", |pem| {
-                format!("    {}", pem.replace('\n', "\n    ")).into()
-            }),
-            ("trailing spaces", |pem| pem.replace('\n', " \t\n").into()),
+            ("trailing spaces", |pem| pem.replace('\n', "  \n").into()),
             ("no final line break", |pem| pem.trim_end().into()),
-            ("concatenated without a line break", |pem| {
-                pem.replace("-\n-", "--").into()
-            }),
-            ("on one line", |pem| pem.replace('\n', " ").into()),
-            ("a JSON string", |pem| format!("{pem:?}").into()),
             ("exported from PKCS#12", |pem| {
                 format!("Bag Attributes\n    localKeyID: 01\n{pem}").into()
             }),
@@ -248,7 +212,24 @@ mod tests {
     }
 
     #[test]
-    fn other_formats_are_named() {
+    fn a_section_that_the_parser_would_skip_is_an_error() {
+        let (first, second) = (Authority::new("a").pem(), Authority::new("b").pem());
+        let next = first.lines().count() + 1;
+        let cases = [
+            (format!("{first}\u{feff}{second}"), next),
+            (format!("{first}  {}", second.replace('\n', "\n  ")), next),
+            (format!("{first}{}", second.replace('\n', " ")), next),
+            (format!("{first}{second:?}"), next),
+            (format!("{}{second}", first.trim_end()), next - 1),
+        ];
+        for (text, line) in cases {
+            let why = content(Ca, text).certificates().unwrap_err().line();
+            assert!(why.contains(&format!("-----END in line {line} ")), "{why}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_cause() {
         let der = Authority::new("ca").issue(&CertificateOptions::LOOPBACK).der;
         let section = |label: &str, body: &str| {
             format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n").into_bytes()
@@ -256,31 +237,40 @@ mod tests {
         let legacy = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA";
         let cases = [
             (Ca, b" \n".to_vec(), "is empty"),
-            (Ca, der.clone(), "openssl x509 -inform der"),
-            (Key, der, "openssl pkey -inform der"),
-            (Key, vec![0x30, 0x82, 0, 3, 2, 1, 3], "is a PKCS#12 archive"),
-            (Ca, b"LS0tLS1CRUdJTiBDRVJU".to_vec(), "is base64-encoded"),
+            (Ca, der.clone(), "convert DER or PKCS#12"),
+            (Key, der, "convert DER or PKCS#12"),
+            (ClientCrl, b"\n# caf\xe9".to_vec(), "line 2 is not valid UTF-8"),
+            (
+                Ca,
+                b"LS0tLS1CRUdJTiBDRVJU".to_vec(),
+                "no line starts with -----BEGIN;",
+            ),
             (
                 Certificate,
                 section("CERTIFICATE REQUEST", "AAAA"),
-                "is a signing request",
+                "holds no certificate: its first section is \"CERTIFICATE REQUEST\"",
             ),
             (
                 Ca,
                 section("TRUSTED CERTIFICATE", "AAAA"),
-                "has OpenSSL trust settings",
+                "\"TRUSTED CERTIFICATE\"",
             ),
-            (Ca, section("PKCS7", "AAAA"), "is a PKCS#7 bundle"),
+            (Ca, section("PKCS7", "AAAA"), "\"PKCS7\""),
             (Ca, section("CERTIFICATE", "A!AA"), "is damaged"),
             (Key, section("ENCRYPTED PRIVATE KEY", "AAAA"), "is encrypted"),
             (Key, section("RSA PRIVATE KEY", legacy), "is encrypted"),
-            (Key, section("OPENSSH PRIVATE KEY", "AAAA"), "is an OpenSSH key"),
-            (Key, section("PUBLIC KEY", "AAAA"), "holds a public key"),
+            (
+                Key,
+                section("OPENSSH PRIVATE KEY", "AAAA"),
+                "\"OPENSSH PRIVATE KEY\"",
+            ),
+            (Key, section("PUBLIC KEY", "AAAA"), "\"PUBLIC KEY\""),
         ];
         for (file, bytes, want) in cases {
             let content = content(file, bytes);
             let error = match file {
                 Key => content.key().expect_err(want),
+                ClientCrl => content.revocation_lists().expect_err(want),
                 _ => content.certificates().expect_err(want),
             };
             assert!(error.line().contains(want), "{want}: {}", error.line());

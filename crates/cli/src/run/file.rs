@@ -1,7 +1,6 @@
 //! Parses the TOML file of `quorate run --config`, which lists elected roles: services with one active host.
 //! Each table `[roles.NAME]` is turned into flags and parsed like a command line.
 
-use std::fs;
 use std::path::Path;
 
 use clap::Parser;
@@ -11,6 +10,8 @@ use toml::{Table, Value};
 
 use super::flags::{self, CheckFlags, RoleFlags};
 use crate::usage;
+
+pub(super) const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
@@ -34,7 +35,7 @@ struct CheckTable {
 
 /// Reads one `Settings` per role. `name` overrides the name under which this host stands for election.
 pub(super) fn load(path: &Path, name: Option<&str>) -> Result<Vec<Settings>, String> {
-    let text = fs::read_to_string(path).map_err(|error| error.to_string());
+    let text = quorate_text_file::read(path, BYTES_MAX).map_err(|error| error.to_string());
     let roles = text.and_then(|text| parse(&text, name));
     roles.map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -142,10 +142,11 @@ fn invalid_schema_file_is_reported_in_one_line_with_the_error_location() {
     let cases: Vec<(Vec<u8>, &str)> = vec![
         (vec![], "is not a schema: EOF"),
         (b"{\"fields\": [\n{\"name\": 1}]}".to_vec(), "at line 2 column"),
-        (vec![0xff; 100], "is not a schema"),
+        (vec![0xff; 100], "line 1 is not valid UTF-8"),
+        (b"\xff\xfe{\0}\0".to_vec(), "is not a schema: missing field"),
         (
             vec![b'['; 2_000_000],
-            "is larger than the request limit of 1638400 bytes",
+            "is too large: it has more than 1638400 bytes",
         ),
     ];
     for (content, want) in cases {

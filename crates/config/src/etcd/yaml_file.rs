@@ -17,7 +17,7 @@ const PEER_TLS: &str = "peer-transport-security";
 
 /// Parses the text of the file called `name`, and adds a warning for each unknown key, which etcd ignores too.
 pub(super) fn parse(text: &str, name: &str, warnings: &mut Vec<String>) -> Result<Flags, String> {
-    let documents = YamlLoader::load_from_str(text.trim_start_matches('\u{feff}'));
+    let documents = YamlLoader::load_from_str(text);
     let documents = documents.map_err(|error| format!("{name} is not valid YAML: {error}"))?;
     let mut reader = Reader {
         name,

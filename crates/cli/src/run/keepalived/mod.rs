@@ -5,7 +5,6 @@ mod role;
 mod syntax;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::Path;
 
 use quorate_supervisor::Vip;
@@ -36,8 +35,9 @@ const HOOK_DIFFERENCES: [(&str, &str); 2] = [
 ];
 
 pub(super) fn print_translation(path: &Path) -> Result<(), Failure> {
-    let text = fs::read(path).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
-    let statements = syntax::parse(&String::from_utf8_lossy(&text));
+    let text = quorate_text_file::read(path, file::BYTES_MAX)
+        .map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
+    let statements = syntax::parse(&text);
     let mut translator = Translator::default();
     let tables = translator.translate(&statements);
     let mut comments = String::new();

@@ -39,7 +39,7 @@ enum Token {
 }
 
 pub(super) fn parse(text: &str) -> Vec<Statement> {
-    let lines = text.trim_start_matches('\u{feff}').lines().zip(1..);
+    let lines = text.lines().zip(1..);
     let mut tokens =
         lines.flat_map(|(text, line)| tokenize(text).into_iter().map(move |token| (line, token)));
     parse_block(&mut tokens, 0)

@@ -7,7 +7,6 @@ mod default;
 mod field;
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 use quorate_client::v1;
@@ -118,22 +117,13 @@ impl Field {
 
 pub(super) fn read(path: &Path) -> Result<v1::Schema, Failure> {
     let invalid = |why: String| Failure::Usage(format!("--schema {}: {why}", path.display()));
-    let mut json = Vec::new();
-    // Read one byte beyond the request limit, to detect a file that is too large.
-    let limit = REQUEST_BYTES_MAX as u64 + 1;
-    std::fs::File::open(path)
-        .and_then(|file| file.take(limit).read_to_end(&mut json))
+    let json = quorate_text_file::read(path, REQUEST_BYTES_MAX as u64)
         .map_err(|error| invalid(format!("cannot be read: {error}")))?;
     parse(&json).map_err(invalid)
 }
 
-fn parse(json: &[u8]) -> Result<v1::Schema, String> {
-    if json.len() > REQUEST_BYTES_MAX {
-        return Err(format!(
-            "is larger than the request limit of {REQUEST_BYTES_MAX} bytes"
-        ));
-    }
-    let schema: Schema = serde_json::from_slice(json).map_err(|error| {
+fn parse(json: &str) -> Result<v1::Schema, String> {
+    let schema: Schema = serde_json::from_str(json).map_err(|error| {
         format!(
             "is not a schema: {error}; see `quorate catalog collection describe NAME --output json` for \
              an example"
@@ -150,7 +140,7 @@ mod tests {
 
     #[test]
     fn printed_schema_can_be_parsed_again() {
-        let mut message = parse(SCHEMA_JSON.as_bytes()).expect("a schema");
+        let mut message = parse(SCHEMA_JSON).expect("a schema");
         assert_eq!(message.fields[1].element_type(), v1::DataType::Varchar);
         assert!(
             message.fields.iter().all(|field| field.id == 0),
@@ -164,7 +154,7 @@ mod tests {
 
     #[test]
     fn optional_keys_can_be_omitted() {
-        let json = br#"{"fields": [{"name": "v", "data_type": "float_vector", "dimension": 4}]}"#;
+        let json = r#"{"fields": [{"name": "v", "data_type": "float_vector", "dimension": 4}]}"#;
         let message = parse(json).expect("a schema");
         let mut want = v1::Field {
             name: "v".to_owned(),
@@ -178,7 +168,6 @@ mod tests {
 
     #[test]
     fn invalid_schema_is_rejected_with_the_error_location() {
-        let huge = "x".repeat(REQUEST_BYTES_MAX + 1);
         let deep = "[".repeat(100_000);
         let cases = [
             (
@@ -223,17 +212,11 @@ mod tests {
                 r#"{"fields":[{"name":"a","data_type":"int8","default_value":"x"}]}"#,
                 "fields[0] (\"a\"): the default \"x\" is not a 64-bit integer",
             ),
-            (
-                "the file is too large",
-                &huge,
-                "is larger than the request limit of 1638400 bytes",
-            ),
             ("nested too deeply", &deep, "is not a schema: "),
         ];
         for (name, json, want) in cases {
-            let error = parse(json.as_bytes()).expect_err(name);
+            let error = parse(json).expect_err(name);
             assert!(error.starts_with(want), "{name}: {error}");
         }
-        assert!(parse(&[0xff, 0xfe]).is_err());
     }
 }
