@@ -9,7 +9,6 @@
 //! compacted. The etcd history is compacted instead: its floor rises at once, and older sets are removed
 //! later.
 
-use std::fmt;
 use std::sync::Arc;
 
 use quorate_types::Revision;
@@ -19,23 +18,12 @@ use super::change_sets::{ChangeSets, HistoryIter};
 use super::row::ChangeSet;
 
 /// The requested changes are below the floor of the history. Read the state, and watch from its revision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("changes below revision {floor} are no longer kept; read the state and watch from its revision")]
 pub struct Compacted {
     /// The first revision whose changes are kept.
     pub floor: Revision,
 }
-
-impl fmt::Display for Compacted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "changes below revision {} are no longer kept; read the state and watch from its revision",
-            self.floor
-        )
-    }
-}
-
-impl std::error::Error for Compacted {}
 
 /// Change sets by revision, complete from `floor` on.
 #[derive(Debug, Clone)]
