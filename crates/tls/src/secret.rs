@@ -123,7 +123,7 @@ fn read_file(path: &Path) -> io::Result<String> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a file"));
     }
-    io::read_to_string(io::Read::take(fs::File::open(path)?, LIST_BYTES_MAX as u64 + 1))
+    quorate_text_file::read(path, LIST_BYTES_MAX as u64)
 }
 
 #[cfg(test)]
