@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
-use super::temporary::{ABANDONED_AFTER, remove_abandoned};
+use super::temporary::remove_abandoned;
 use crate::output::print_note;
 use crate::output::time::format_utc;
 
@@ -48,16 +48,13 @@ impl Retention<'_> {
         name.strip_prefix(self.prefix).is_some_and(fits_pattern)
     }
 
-    /// The sorted names of the files that end with a backup's name, up to `time`, and `suffix`.
-    fn list(&self, time: SystemTime, suffix: &str) -> io::Result<Vec<String>> {
+    /// The sorted names of the backups up to `time`.
+    fn list(&self, time: SystemTime) -> io::Result<Vec<String>> {
         let (last, mut names) = (self.name_at(time), Vec::new());
         for entry in fs::read_dir(self.directory)? {
             names.extend(entry?.file_name().into_string().ok());
         }
-        names.retain(|name| {
-            let backup = name.strip_suffix(suffix);
-            backup.is_some_and(|backup| self.is_backup(backup) && *backup <= *last)
-        });
+        names.retain(|name| self.is_backup(name) && *name <= last);
         names.sort();
         Ok(names)
     }
@@ -65,11 +62,9 @@ impl Retention<'_> {
     /// Deletes all but the newest `keep` backups up to `time`, and what killed saves have left.
     pub(super) fn prune(&self, time: SystemTime) -> io::Result<()> {
         remove_abandoned(self.directory, |target| self.is_backup(target));
-        // Releases up to 0.8.0 write to NAME.tmp.
-        let unfinished = self.list(time - ABANDONED_AFTER, ".tmp")?;
-        let backups = self.list(time, "")?;
+        let backups = self.list(time)?;
         let beyond_count = &backups[..backups.len().saturating_sub(self.keep)];
-        for name in beyond_count.iter().chain(&unfinished) {
+        for name in beyond_count {
             match fs::remove_file(self.directory.join(name)) {
                 Ok(()) => print_note(&format!("deleted {name}")),
                 // Another save was faster.
@@ -82,7 +77,7 @@ impl Retention<'_> {
 
     /// What to do if another backup does not fit.
     pub(super) fn advice_when_full(&self, time: SystemTime) -> String {
-        match self.list(time, "").map_or(0, |backups| backups.len()) {
+        match self.list(time).map_or(0, |backups| backups.len()) {
             0 | 1 => "enlarge the volume, or free space on it".to_owned(),
             held => format!(
                 "a new backup must fit beside the kept ones, so lower --keep below {held}, or enlarge the volume"
@@ -124,7 +119,7 @@ mod tests {
                 day(0).replace("quorate", "quorate-other"),
                 day(now) + ".tmp",
             ];
-            for name in (1..=4).map(day).chain(others.clone()).chain([day(0) + ".tmp"]) {
+            for name in (1..=4).map(day).chain(others.clone()) {
                 fs::write(directory.path().join(name), "").unwrap();
             }
             retention.prune(time(now)).unwrap();

@@ -19,7 +19,7 @@ use tempfile::TempPath;
 use crate::exit::Failure;
 
 /// A writer that cannot be seen from here counts as killed when its file has not changed for this long.
-pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(30 * 60);
+const ABANDONED_AFTER: Duration = Duration::from_secs(30 * 60);
 const SUFFIX: &str = ".tmp";
 
 /// Equal for processes that see the same process ids: those of one host, boot and container.
