@@ -139,11 +139,6 @@ impl v1::cluster_server::Cluster for OtherClusterReplica {
             cluster_id: vec![8; 16],
             node_id: 1,
             term: 99,
-            members: vec![v1::MemberInfo {
-                node_id: 1,
-                client_address: "other:1".to_owned(),
-                ..Default::default()
-            }],
             ..Default::default()
         };
         let reports = stream::iter([Ok(topology)]).chain(stream::pending());
@@ -154,7 +149,8 @@ impl v1::cluster_server::Cluster for OtherClusterReplica {
         &self,
         _: tonic::Request<v1::StatusRequest>,
     ) -> Result<tonic::Response<v1::StatusResponse>, tonic::Status> {
-        Err(tonic::Status::unimplemented("foreign"))
+        // A replica holds a call for a member that it does not know.
+        std::future::pending().await
     }
 
     async fn transfer_leadership(
