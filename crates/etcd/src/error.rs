@@ -195,6 +195,13 @@ pub(crate) fn built_in_name() -> Status {
     Status::invalid_argument("etcdserver: this user name is that of a built-in login; choose another")
 }
 
+pub(crate) fn no_login_would_remain() -> Status {
+    Status::failed_precondition(
+        "etcdserver: no client could log in without authentication; first restart every replica with --secret-file, \
+         or, on a trusted network, with --open-client-port",
+    )
+}
+
 pub(crate) fn auth_not_enabled() -> Status {
     Status::failed_precondition("etcdserver: authentication is not enabled")
 }

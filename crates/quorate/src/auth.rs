@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use quorate_coordinator_api::{AuthError, Authorizer, Permission, call_deadline, unauthorized};
 use quorate_etcd::{Denied, Right, TokenChecker};
-use quorate_host::BoxFuture;
+use quorate_host::{BoxFuture, CertificateName};
 use quorate_kv::KvAuthError;
 use quorate_replica::Replica;
 use quorate_server::Logins;
@@ -48,17 +48,28 @@ impl Logins for PortLogins {
     fn identify<'a>(
         &'a self,
         metadata: &'a MetadataMap,
+        certificate: Option<CertificateName>,
         needs_leader: bool,
     ) -> BoxFuture<'a, Result<bool, Status>> {
         Box::pin(async move {
             let (login, is_valid) = self.tokens.built_in_login(metadata).unzip();
             if self.is_closed && is_valid != Some(true) {
                 let deadline = call_deadline(metadata);
+                let certified = certificate.and_then(|name| self.tokens.certificate_login(metadata, name));
+                let metadata = certified.as_ref().unwrap_or(metadata);
                 let checked = match needs_leader {
                     true => self.tokens.require_login(metadata, deadline),
                     false => self.tokens.require_local_login(metadata, deadline),
                 };
-                checked.await.map_err(|denied| unauthorized(auth_error(denied)))?;
+                checked.await.map_err(|denied| {
+                    // A client whose certificate names no user sends its password only after this error.
+                    let prompts = certified.is_some() && !matches!(denied, Denied::Unavailable(_));
+                    unauthorized(if prompts {
+                        AuthError::NoToken
+                    } else {
+                        auth_error(denied)
+                    })
+                })?;
             }
             Ok(login == Some(BuiltInLogin::Worker))
         })

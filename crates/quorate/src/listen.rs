@@ -50,6 +50,12 @@ impl ListenAddresses {
         is_any_on_network(&self.client_addresses(config).concat())
     }
 
+    /// Whether other hosts can reach an address for clients that never uses TLS.
+    pub(crate) fn is_plaintext_on_network(&self, config: &MemberConfig) -> bool {
+        let [_, plaintext] = self.client_addresses(config);
+        is_any_on_network(&plaintext)
+    }
+
     /// Whether other hosts can reach the address for operators.
     pub(crate) fn is_operator_port_on_network(&self, config: &MemberConfig) -> bool {
         is_any_on_network(&self.operator_addresses(config))

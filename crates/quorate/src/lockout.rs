@@ -10,22 +10,25 @@ use quorate_store::{EntryKind, Store};
 
 const READ_BYTES_MAX: usize = 4 << 20;
 
-const NO_LOGIN: &str = "no client could log in: this replica serves clients beyond loopback, and has no secret, no \
+pub(crate) const NO_LOGIN: &str = "no client could log in: this replica serves clients beyond loopback, and has no secret, no \
     tls_client_ca and no authentication; run `quorate secret create quorate.secret` and give every replica that file \
     with --secret-file, or, on a trusted network and for a rolling upgrade, add --open-client-port \
-    (QUORATE_OPEN_CLIENT_PORT=true)";
+    (QUORATE_OPEN_CLIENT_PORT=true). If this is a new or emptied replica of a running cluster that has authentication \
+    on, start it with --join instead (`quorate etcd`: --initial-cluster-state existing)";
 
 pub(crate) const UNSTATED_PERMISSIONS: &str = "this cluster has authentication on and comes from a release before \
-    0.10.0, where require_login and require_permissions were false by default; they are true now, which locks out \
-    clients without a login or a grant; state the values that the cluster has had, such as --require-login=false \
-    --require-permissions=false (QUORATE_REQUIRE_LOGIN, QUORATE_REQUIRE_PERMISSIONS), or --require-permissions=true \
-    once every user has its grants";
+    0.10.0, where require_permissions was false by default; it is true now, which locks out clients without a grant; \
+    state --require-permissions=false (QUORATE_REQUIRE_PERMISSIONS), or --require-permissions=true once every user has \
+    its grants. Roles and the catalog need a login either way. Only if they have needed none so far, as by the old \
+    default of `quorate serve` but not of `quorate etcd`, also state --require-login=false (QUORATE_REQUIRE_LOGIN)";
 
 /// The settings that can lock clients out, depending on the data.
 pub(crate) struct Risks {
     /// The replica is closed and has no secret, so only stored users can log in.
     pub(crate) lacks_built_in_logins: bool,
     pub(crate) needs_permissions_by_default: bool,
+    /// The replica never forms a cluster, so an empty store says nothing about the cluster's users.
+    pub(crate) joins: bool,
 }
 
 impl Risks {
@@ -37,7 +40,8 @@ impl Risks {
             return None;
         }
         let image = self.read_state(store).await?;
-        if self.lacks_built_in_logins && !image.kv_auth().is_on() {
+        let awaits_data = self.joins && image.applied_index().is_none();
+        if self.lacks_built_in_logins && !awaits_data && !image.kv_auth().is_on() {
             return Some(NO_LOGIN);
         }
         (self.needs_permissions_by_default && has_users_of_old_defaults(&image))
@@ -80,6 +84,13 @@ impl Risks {
                 }
             }
         }
+    }
+}
+
+/// A replica that joins learns whether stored users can log in only once it has caught up.
+pub(crate) async fn check_logins_after_start(replica: Replica) {
+    if replica.started().await.is_ok() && replica.stale_image().is_ok_and(|image| !image.kv_auth().is_on()) {
+        replica.refuse_formation(NO_LOGIN.to_owned());
     }
 }
 

@@ -168,12 +168,13 @@ impl StartOptions {
     }
 
     /// Whether callers need a login even while authentication is off. This covers all addresses for clients and
-    /// operators, because a sidecar or a local load balancer makes any caller look local.
+    /// operators, because a sidecar or a local load balancer makes any caller look local. A plaintext address on
+    /// loopback does not close a port that needs certificates at all other addresses.
     fn is_closed(&self, own_config: &MemberConfig) -> bool {
         let is_on_network = self.listen.is_client_port_on_network(own_config)
             || self.listen.is_operator_port_on_network(own_config);
         let all_need_certificates =
-            self.tls.requires_client_certificates() && self.listen.plaintext_clients.is_empty();
+            self.tls.requires_client_certificates() && !self.listen.is_plaintext_on_network(own_config);
         is_on_network && !all_need_certificates && !self.is_client_port_open
     }
 
@@ -229,6 +230,7 @@ impl StartOptions {
             lacks_built_in_logins: is_closed && secrets.is_none(),
             // A store of the caller's is checked once the replica has started.
             needs_permissions_by_default: needs_permissions_by_default && etcd_check.is_some(),
+            joins: config.joins,
         };
         if let Some(why) = risks.check(&*store).await {
             store.close().await;
@@ -364,6 +366,9 @@ impl StartOptions {
         tasks.spawn(tokens.note_start());
         if needs_permissions_by_default {
             tasks.spawn(lockout::check_permissions_after_start(replica.clone()));
+        }
+        if risks.lacks_built_in_logins && risks.joins {
+            tasks.spawn(lockout::check_logins_after_start(replica.clone()));
         }
         if exposes_tables {
             tasks.spawn(auth::warn_of_open_tables(replica.clone()));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use quorate_host::BoxFuture;
+use quorate_host::{BoxFuture, CertificateName};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
@@ -21,6 +21,7 @@ pub trait Logins: Send + Sync + 'static {
     fn identify<'a>(
         &'a self,
         metadata: &'a MetadataMap,
+        certificate: Option<CertificateName>,
         needs_leader: bool,
     ) -> BoxFuture<'a, Result<bool, Status>>;
 }
@@ -46,9 +47,10 @@ impl Admission {
             return Ok(());
         }
         let metadata = MetadataMap::from_headers(request.headers().clone());
+        let certificate = request.extensions().get::<CertificateName>().cloned();
         if self
             .logins
-            .identify(&metadata, access::is_redirected(path))
+            .identify(&metadata, certificate, access::is_redirected(path))
             .await?
         {
             WorkersOnly::Login.check(path)?;

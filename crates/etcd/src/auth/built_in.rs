@@ -43,6 +43,10 @@ impl BuiltInKeys {
         Self(secrets.iter().map(keys_of).collect())
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn verify_password(&self, name: &str, password: &str) -> Option<Proof<'_>> {
         self.0.iter().find_map(|SecretKeys { key, passwords }| {
             let (login, mac) = passwords.iter().find(|(login, _)| login.name() == name)?;

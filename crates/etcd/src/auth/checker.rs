@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_host::request::{Fact, note};
-use quorate_host::{BoxFuture, Clock};
+use quorate_host::{BoxFuture, CertificateName, Clock};
 use quorate_kv::{KV_ROOT, KvAuthError, KvOp, KvPut, KvRange, KvRequirement, KvTxn};
 use quorate_machine::StateImage;
 use quorate_replica::{Readiness, Replica};
@@ -143,6 +143,26 @@ impl TokenChecker {
             request
         });
         Routes::from(routes.into_axum_router().layer(attach))
+    }
+
+    /// The metadata that [`Self::with_certificate_users`] will give a call, for a check that comes before that layer.
+    /// `None` if the certificate does not identify the caller. The result must not leave this process.
+    #[must_use]
+    pub fn certificate_login(
+        &self,
+        metadata: &MetadataMap,
+        certificate: CertificateName,
+    ) -> Option<MetadataMap> {
+        if !self.client_cert_auth_enabled {
+            return None;
+        }
+        let mut request = http::Request::new(());
+        *request.headers_mut() = metadata.clone().into_headers();
+        request.extensions_mut().insert(certificate);
+        self.guard.certificates.attach(&mut request);
+        let metadata = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
+        self.guard.certificate_user(&Credentials::of(&metadata))?;
+        Some(metadata)
     }
 
     /// If a user authenticated by certificate is denied, returns `UserEmpty` instead, because Quorate's

@@ -189,6 +189,17 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     }
 
     async fn auth_disable(&self, request: Request<AuthDisableRequest>) -> RpcResult<AuthDisableResponse> {
+        if self.guard.is_closed && self.guard.built_in_keys.is_empty() {
+            let (deadline, credentials) = (
+                deadline::of(request.metadata()),
+                Credentials::of(request.metadata()),
+            );
+            let required = self
+                .guard
+                .require(&self.replica, &credentials, &KvRequirement::Root, deadline);
+            required.await.map_err(error::denied)?;
+            return Err(error::no_login_would_remain());
+        }
         let header = self
             .change_from_metadata(request.metadata(), KvAuthChange::Disable)
             .await?;

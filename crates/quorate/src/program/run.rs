@@ -9,7 +9,7 @@ use quorate_types::format_error_chain;
 
 use crate::coordinator::Builder;
 use crate::error::StartError;
-use crate::lockout::UNSTATED_PERMISSIONS;
+use crate::lockout::{NO_LOGIN, UNSTATED_PERMISSIONS};
 
 /// The process exits this long after a signal, plus the drain timeout, even if the replica's thread is blocked.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -37,7 +37,8 @@ pub(super) async fn run(builder: Builder) -> Result<(), Failure> {
             fault = coordinator.fault() => {
                 // Exit at once, because the peers take over only when this process is gone.
                 let line = format_error_chain(&*fault);
-                return Err(if line == UNSTATED_PERMISSIONS { Failure::Usage(line) } else { Failure::Fault(line) });
+                let is_lockout = line == NO_LOGIN || line == UNSTATED_PERMISSIONS;
+                return Err(if is_lockout { Failure::Usage(line) } else { Failure::Fault(line) });
             }
             // A learner reports readiness too: its systemd start must finish before it can be promoted.
             ready = replica.started(), if !is_ready => {

@@ -14,6 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
+use crate::closed::on_network;
 use crate::cluster::{Cluster, LONG_TIMEOUT, database, rpc, with_timeout};
 use crate::etcd;
 use crate::login::{PASSWORD, assert_denied, enable_auth_at, with_token};
@@ -44,6 +45,16 @@ impl TlsCluster {
         );
         enable_auth_at(secured.channel("unknown")).await;
         secured
+    }
+
+    /// Restarts the replica on a network, with one more address that has no TLS.
+    async fn restart_with_plaintext(&mut self, address: &str) {
+        self.cluster.stop_replica(0).await;
+        let builder = on_network(self.cluster.builder(0), self.address());
+        let builder = builder.listen_clients_without_tls([address.to_owned()]);
+        let coordinator = builder.start().await.unwrap();
+        with_timeout(coordinator.ready()).await.unwrap();
+        self.cluster.insert_replica(0, coordinator);
     }
 
     fn address(&self) -> &str {
@@ -178,4 +189,40 @@ async fn certificate_auth_needs_client_cert_user_and_a_client_ca() {
         assert_denied(client.cluster().pending_members().await, "needs a login");
         secured.cluster.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_user_of_a_certificate_is_a_login_at_a_closed_replica() {
+    let mut secured = TlsCluster::start(true, |_, builder| builder.client_cert_user(true)).await;
+    secured.restart_with_plaintext("0.0.0.0:0").await;
+    let [root, unknown] = ["root", "unknown"].map(|name| secured.client(name).connect().unwrap());
+    root.root().create_database(database("books")).await.unwrap();
+    assert_denied(
+        unknown.root().create_database(database("films")).await,
+        "needs a login",
+    );
+    secured.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plaintext_on_loopback_does_not_close_a_port_that_needs_certificates() {
+    let (replica_ca, client_ca) = (TestCa::new("replicas"), TestCa::new("clients"));
+    let ca_files = client_ca.issue("any");
+    let cluster = Cluster::start_with_tls(1, Some(replica_ca.replica(Some(&ca_files)))).await;
+    let mut secured = TlsCluster {
+        cluster,
+        replica_ca,
+        client_ca,
+    };
+    secured.restart_with_plaintext("127.0.0.1:0").await;
+    assert_eq!(secured.put("unknown", Request::new).await, None);
+
+    secured.cluster.stop_replica(0).await;
+    let builder = on_network(secured.cluster.builder(0), secured.address());
+    let started = builder
+        .listen_clients_without_tls(["0.0.0.0:0".to_owned()])
+        .start()
+        .await;
+    let why = started.map(drop).unwrap_err().to_string();
+    assert!(why.contains("no client could log in"), "{why}");
 }

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use quorate::{Builder, Coordinator, MemberConfig};
+use quorate::{Builder, Coordinator, MemberConfig, MemoryDisk};
+use quorate_api::etcdserverpb::AuthDisableRequest;
+use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_kv::{KvAuthChange, KvSigningKey};
 use quorate_machine::{Command, Machine};
 use quorate_replica::LoadedBackup;
 use quorate_state::feature::ETCD_OPERATIONS;
 use quorate_types::Index;
 use tempfile::TempDir;
+use tonic::Code;
 
 use crate::closed::on_network;
 use crate::cluster::{Cluster, ReservedPorts, with_timeout};
-use crate::login::enable_auth;
+use crate::login::{enable_auth, log_in, with_token};
 
 /// The feature level of release 0.9.0.
 const PREVIOUS: u32 = 14;
@@ -117,6 +120,7 @@ async fn old_data_with_authentication_needs_stated_permissions_until_it_is_upgra
     for builder in [data.builder(), data.builder().require_login(true)] {
         let why = refusal(builder).await;
         assert!(why.contains("--require-permissions=false"), "{why}");
+        assert!(why.contains("not of `quorate etcd`"), "{why}");
     }
     let coordinator = data.builder().require_login(false).start().await.unwrap();
     let mut cluster = Cluster::unstarted(1).await;
@@ -138,4 +142,48 @@ async fn stated_settings_other_old_data_and_imports_from_etcd_start() {
         let data = Data::at_level(level, has_auth).await;
         assert_eq!(refusal(configure(data.builder())).await, "", "{level} {has_auth}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_replica_that_joins_looks_for_stored_users_once_it_has_caught_up() {
+    for has_auth in [true, false] {
+        let mut cluster = Cluster::start(3).await;
+        cluster.wait_until_idle().await;
+        if has_auth {
+            enable_auth(&cluster).await;
+        }
+        cluster.stop_replica(2).await;
+        cluster.disks[2] = MemoryDisk::default();
+        let closed = |cluster: &Cluster| on_network(cluster.builder(2), &cluster.members[2].client_address);
+        let why = refusal(closed(&cluster)).await;
+        assert!(why.contains("--join"), "{why}");
+
+        let coordinator = closed(&cluster).joins(true).start().await.unwrap();
+        cluster.insert_replica(2, coordinator);
+        if has_auth {
+            with_timeout(cluster.coordinator(2).ready()).await.unwrap();
+            assert_ne!(log_in(&cluster, 2, "root").await, "");
+        } else {
+            let fault = with_timeout(cluster.coordinator(2).fault()).await;
+            assert!(fault.to_string().contains("no client could log in"), "{fault}");
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_replica_without_a_secret_refuses_auth_disable() {
+    let mut cluster = Cluster::start(1).await;
+    enable_auth(&cluster).await;
+    for (is_open, want) in [(false, Err(Code::FailedPrecondition)), (true, Ok(()))] {
+        cluster.stop_replica(0).await;
+        let builder = on_network(cluster.builder(0), &cluster.members[0].client_address);
+        let coordinator = builder.open_client_port(is_open).start().await.unwrap();
+        with_timeout(coordinator.ready()).await.unwrap();
+        cluster.insert_replica(0, coordinator);
+        let request = with_token(&log_in(&cluster, 0, "root").await, AuthDisableRequest {});
+        let response = with_timeout(AuthClient::new(cluster.channel(0)).auth_disable(request)).await;
+        assert_eq!(response.map(drop).map_err(|status| status.code()), want);
+    }
+    cluster.stop().await;
 }
