@@ -1,5 +1,6 @@
 //! The headers that identify a request's caller.
 
+use quorate_kv::KvCaller;
 use quorate_machine::StateImage;
 use ring::digest::{SHA256, digest};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -8,11 +9,15 @@ use super::token::{self, Token};
 use crate::proxy;
 
 const BEARER: &str = "Bearer ";
+/// Marks a later step of a call that was admitted. Its value is a secret of this process, so no client can set it.
+pub(super) const ADMITTED_HEADER: &str = "quorate-admitted";
 
 /// The request's auth token and proxy headers. Never log them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Credentials {
     pub(super) token: Option<Box<str>>,
+    /// See [`ADMITTED_HEADER`].
+    pub(super) admitted: Option<AsciiMetadataValue>,
     /// The id with which a proxy deduplicates a write; see [`proxy::REQUEST_ID_HEADER`].
     pub(super) request_id: Option<AsciiMetadataValue>,
     /// See [`proxy::REQUIRED_LEASES_HEADER`].
@@ -30,6 +35,7 @@ impl Credentials {
         let end_marker = metadata.get(proxy::END_MARKER_HEADER);
         Self {
             token: token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()),
+            admitted: metadata.get(ADMITTED_HEADER).cloned(),
             request_id: metadata.get(proxy::REQUEST_ID_HEADER).cloned(),
             required_leases: metadata.get(proxy::REQUIRED_LEASES_HEADER).cloned(),
             lease_secret: metadata.get(proxy::LEASE_SECRET_HEADER).cloned(),
@@ -50,6 +56,15 @@ impl Credentials {
     pub(crate) fn has_secret_of(&self, image: &StateImage, lease: i64) -> bool {
         self.lease_secret_hash()
             .is_some_and(|hash| image.kv_leases().secret_hash(lease) == Some(hash))
+    }
+
+    /// The stored user that the token names, however old the token is, and even if the password has changed since.
+    pub(super) fn signed_user(&self, image: &StateImage) -> Option<KvCaller> {
+        let token = token::verify(image.kv_auth().signing_key()?, self.token.as_deref()?)?;
+        Some(KvCaller {
+            revision: u64::MAX,
+            ..token.caller
+        })
     }
 
     /// A stored user's token, if authentication is on and the user's password is unchanged. It may have expired.

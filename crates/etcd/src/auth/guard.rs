@@ -11,19 +11,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_host::Clock;
 use quorate_host::request::{Fact, note};
+use quorate_host::{Clock, entropy};
 use quorate_kv::{KV_ROOT, KvAuthError, KvCaller, KvRequirement, KvSigningKey};
 use quorate_machine::StateImage;
 use quorate_replica::Unavailable;
 use quorate_tls::BuiltInLogin;
 use tokio::time::Instant;
 use tonic::Status;
+use tonic::metadata::MetadataMap;
 
 use super::built_in::{BuiltInKeys, Proof};
 use super::certificate::CertificateTokens;
 use super::clock::TokenClock;
-use super::credentials::Credentials;
+use super::credentials::{ADMITTED_HEADER, Credentials};
 use super::expiry::TokenUsage;
 use super::freshness::{Freshness, RecentState};
 use super::token::{self, Token};
@@ -41,6 +42,8 @@ pub(crate) struct AuthGuard {
     freshness: Arc<Freshness>,
     clock: Arc<TokenClock>,
     pub(super) certificates: Arc<CertificateTokens>,
+    /// See [`ADMITTED_HEADER`].
+    admission_secret: u128,
     pub(super) built_in_keys: Arc<BuiltInKeys>,
     /// Callers need a login even while authentication is off.
     pub(super) is_closed: bool,
@@ -60,6 +63,7 @@ impl AuthGuard {
             freshness: Arc::default(),
             clock: Arc::new(TokenClock::new(clock)),
             certificates: Arc::new(CertificateTokens::new()),
+            admission_secret: entropy::random_u128(),
             built_in_keys: Arc::default(),
             is_closed: false,
             admits_worker: true,
@@ -143,7 +147,7 @@ impl AuthGuard {
     pub(super) fn live_built_in(&self, credentials: &Credentials) -> Option<Proof<'_>> {
         let (proof, _) = self
             .built_in(credentials)
-            .filter(|(_, token)| self.is_live(token))?;
+            .filter(|(_, token)| self.was_admitted(credentials) || self.is_live(token))?;
         note(Fact::User(proof.login.name()));
         Some(proof)
     }
@@ -170,6 +174,20 @@ impl AuthGuard {
         })
     }
 
+    /// The metadata for the later steps of a call whose first step was authorized, such as a wait for a lock. Those need
+    /// the caller's rights, but neither the age of its token nor a new password counts.
+    pub(crate) fn admitted(&self, metadata: &MetadataMap) -> MetadataMap {
+        let mut metadata = metadata.clone();
+        let secret = self.admission_secret.to_string().parse();
+        metadata.insert(ADMITTED_HEADER, secret.expect("digits are a valid header value"));
+        metadata
+    }
+
+    fn was_admitted(&self, credentials: &Credentials) -> bool {
+        let header = credentials.admitted.as_ref();
+        header.and_then(|header| header.to_str().ok()?.parse::<u128>().ok()) == Some(self.admission_secret)
+    }
+
     pub(super) fn is_live(&self, token: &Token) -> bool {
         self.usage
             .check_and_refresh(token, self.clock.check_ms(), Instant::now())
@@ -188,6 +206,11 @@ impl AuthGuard {
                 Some(_) => Ok(Some(caller)),
                 None => Err(Denied::NotPermitted(KvAuthError::PermissionDenied)),
             };
+        }
+        if self.was_admitted(credentials) {
+            let caller = credentials.signed_user(image);
+            let caller = caller.filter(|caller| image.kv_auth().user(&caller.user).is_some());
+            return caller.map(Some).ok_or(Denied::InvalidToken);
         }
         let token = credentials
             .verified_token(image)

@@ -3,12 +3,11 @@
 //! Each such change wakes every stream once, and nothing runs in between. A stream whose caller has lost a right that
 //! it needs ends with `UNAVAILABLE`. Its client then opens it again, and is either denied, or logs in and continues.
 
-use quorate_kv::{KvCaller, KvRequirement};
+use quorate_kv::KvRequirement;
 use quorate_machine::StateImage;
 
 use super::credentials::Credentials;
 use super::guard::AuthGuard;
-use super::token;
 
 impl AuthGuard {
     /// The rights in `image` of a caller that was admitted earlier. It has proved who it is, so neither the age of
@@ -19,13 +18,9 @@ impl AuthGuard {
         credentials: &Credentials,
     ) -> impl Fn(&KvRequirement<'_>) -> bool + use<'a> {
         let built_in = self.built_in(credentials).map(|(proof, _)| proof.login);
-        let caller = self.certificate_user(credentials).or_else(|| {
-            let token = token::verify(image.kv_auth().signing_key()?, credentials.token.as_deref()?)?;
-            Some(KvCaller {
-                revision: u64::MAX,
-                ..token.caller
-            })
-        });
+        let caller = self
+            .certificate_user(credentials)
+            .or_else(|| credentials.signed_user(image));
         move |need| match built_in {
             _ if !self.needs_login(image) => true,
             Some(login) => self.authorize_built_in(login, need).is_ok(),
@@ -39,12 +34,14 @@ impl AuthGuard {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_kv::{KvAuthChange, KvSigningKey};
+    use quorate_kv::{KvAuthChange, KvCaller, KvSigningKey};
     use quorate_tls::{BuiltInLogin, Secrets};
+    use tonic::metadata::MetadataMap;
 
     use super::*;
     use crate::auth::built_in::BuiltInKeys;
     use crate::auth::testing::{as_root, enable_auth, request_as};
+    use crate::auth::token;
     use crate::testing::TestReplica;
 
     #[test]
@@ -93,7 +90,19 @@ mod tests {
                     .authorize(&image, &credentials, &KvRequirement::Authenticated)
                     .is_err()
             );
-            guard.remaining_rights(&image, &credentials)(&KvRequirement::Role("r"))
+            let has_role = guard.remaining_rights(&image, &credentials)(&KvRequirement::Role("r"));
+            // The same holds for the later steps of a call, but only this guard can mark them.
+            for (marker, want) in [(&guard, has_role), (&AuthGuard::new(), false)] {
+                let step = Credentials {
+                    token: credentials.token.clone(),
+                    ..Credentials::of(&marker.admitted(&MetadataMap::new()))
+                };
+                assert_eq!(
+                    guard.authorize(&image, &step, &KvRequirement::Role("r")).is_ok(),
+                    want
+                );
+            }
+            has_role
         };
         let key = replica.image().kv_auth().signing_key().unwrap().clone();
         let (name, password) = (caller.user.clone(), None);

@@ -125,6 +125,8 @@ impl<R: ReplicaApi> WaitQueues<R> {
         // Start the timer first, because the time to write the key counts too.
         let timed_out = sleep_or_pend(grpc_timeout(metadata));
         let (lease, is_new_lease) = self.lease_or_grant(metadata, waiter.lease).await?;
+        // Once the key is in the queue, an old token must neither fail the wait nor leave the key behind.
+        let admitted = self.admitted(metadata);
         let attempt = async {
             let queue = Queue::of(&waiter.name);
             let key = queue.key(lease);
@@ -139,12 +141,12 @@ impl<R: ReplicaApi> WaitQueues<R> {
             let new_value = waiter.value.filter(|value| enqueued.has_other_value(value));
             let wait = async {
                 if let Some(new_value) = new_value {
-                    self.proclaim(metadata, &entry, &new_value, lease).await?;
+                    self.proclaim(&admitted, &entry, &new_value, lease).await?;
                 }
                 if enqueued.is_first {
                     Ok(header)
                 } else {
-                    self.wait_until_first(metadata, &entry).await
+                    self.wait_until_first(&admitted, &entry).await
                 }
             };
             let waited = tokio::select! {
@@ -167,6 +169,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
         match attempt.await {
             Ok(acquired) => Ok(acquired),
             Err((entry, status)) => {
+                let metadata = if entry.is_some() { &admitted } else { metadata };
                 self.clean_up(metadata, entry, is_new_lease.then_some(lease))
                     .await;
                 Err(status)
@@ -308,6 +311,11 @@ impl<R: ReplicaApi> WaitQueues<R> {
             ..DeleteRangeRequest::default()
         };
         into_message(self.kv.delete_range(request_with(metadata, request)).await)
+    }
+
+    /// See [`crate::auth::AuthGuard::admitted`].
+    pub(crate) fn admitted(&self, metadata: &MetadataMap) -> MetadataMap {
+        self.kv.guard.admitted(metadata)
     }
 
     /// Takes one of the permits that bound the number of waiters and election observers.

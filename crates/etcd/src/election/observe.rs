@@ -86,6 +86,7 @@ impl<R: ReplicaApi> Observer<R> {
     /// Reads the current leader and watches its key. If there is no leader, watches the queue.
     async fn find_leader(&mut self) -> Result<Option<LeaderResponse>, Status> {
         let first = self.queues.range(&self.metadata, self.queue.read_first()).await?;
+        self.metadata = self.queues.admitted(&self.metadata);
         let header = first.header.unwrap_or_default();
         match first.kvs.into_iter().next() {
             Some(kv) => {

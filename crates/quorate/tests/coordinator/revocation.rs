@@ -163,6 +163,15 @@ async fn each_kind_of_revocation_ends_every_stream_of_its_user_and_no_other() {
     let role = "kept".to_owned();
     rpc(auth.role_delete(with_token(&root, etcd::AuthRoleDeleteRequest { role }))).await;
 
+    // Its observer has to read again, with the token of the old password.
+    let mut keys = etcd::kv_client::KvClient::new(cluster.channel(0));
+    rpc(keys.put(with_token(&root, crate::etcd::put("e/2", "")))).await;
+    let resignation = etcd::DeleteRangeRequest {
+        key: "e/1".into(),
+        ..Default::default()
+    };
+    rpc(keys.delete_range(with_token(&root, resignation))).await;
+
     for cause in CAUSES {
         let streams = open_streams(&cluster, cause, &log_in(&cluster, 0, cause).await).await;
         let (name, role) = (cause.to_owned(), cause.to_owned());
