@@ -35,7 +35,7 @@ def main() -> None:
         return
 
     released = json.loads(lzma.decompress(BASELINE.read_bytes()))
-    known = tomllib.loads((HERE / "known-breaks.toml").read_text())["breaks"]
+    known = tomllib.loads((HERE / "known-breaks.toml").read_text())["rust"]
     if problems := unexpected(breaks(released, current), known):
         sys.exit("\n".join([*problems, "The API differs from the last release's. See tests/api/README.md."]))
     print(f"compared {len(released['items'])} modules, types and traits; {len(known)} known breaks")

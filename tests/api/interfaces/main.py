@@ -5,6 +5,7 @@ import lzma
 import subprocess
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
 
 import chart_values
@@ -35,7 +36,9 @@ def check() -> None:
         subprocess.run(["tar", "-xC", old], input=lzma.decompress(BASELINE.read_bytes()), check=True)
         for path, breaks in INTERFACES.items():
             problems += [f"{path}: {found}" for found in breaks(Path(old, path), ROOT / path)]
-    if problems:
+    known = tomllib.loads((ROOT / "tests/api/known-breaks.toml").read_text())["interfaces"]
+    gone = [f"{each}: not a break; remove it from the known breaks" for each in known if each not in problems]
+    if problems := [each for each in problems if each not in known] + gone:
         sys.exit("\n".join([*problems, "An interface differs from the last release's. See tests/api/README.md."]))
     print(f"compared {', '.join(INTERFACES)}")
 
