@@ -88,21 +88,21 @@ async fn a_stranger_cannot_join_and_both_sides_say_why() {
     fs::write(&file, NEW).unwrap();
     cluster.add().unwrap();
     let processes = Vec::from_iter(cluster.processes());
-    let (members, stranger) = processes.split_at(3);
-    wait_for_log(stranger, OTHER_SECRET).await;
+    let (members, outsider) = processes.split_at(3);
+    wait_for_log(outsider, OTHER_SECRET).await;
     wait_for_log(members, OTHER_SECRET).await;
 
-    kill(stranger[0]).await;
-    stranger[0].start_with(&with_open_peer_port(&file)).unwrap();
-    wait_for_log(stranger, "uses a secret or TLS").await;
+    kill(outsider[0]).await;
+    outsider[0].start_with(&with_open_peer_port(&file)).unwrap();
+    wait_for_log(outsider, "uses a secret or TLS").await;
     wait_for_log(members, "the other side uses no secret").await;
     let client = cluster.client().unwrap();
     client.ready().await.unwrap();
     assert_eq!(client.members().len(), 3);
 
-    kill(stranger[0]).await;
+    kill(outsider[0]).await;
     fs::write(&file, OLD).unwrap();
-    stranger[0].start_with(Path::new(QUORATE_BIN)).unwrap();
+    outsider[0].start_with(Path::new(QUORATE_BIN)).unwrap();
     WAIT.until("it joins with the right secret", async || {
         client.members().len() == 4
     })

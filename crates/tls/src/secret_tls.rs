@@ -1,7 +1,7 @@
 //! Mutual TLS between replicas that share a secret.
 //!
 //! Each secret yields the key of a CA. At its start, a replica signs a new certificate with the CA of its first secret,
-//! and trusts the CAs of all. Nothing is stored. Whoever has a secret can sign any certificate, so host names and dates
+//! and trusts the CAs of all. Nothing is stored. A secret's holder can sign any certificate, so host names and dates
 //! would prove nothing: every certificate has the same name, and is always valid.
 
 use std::io;
