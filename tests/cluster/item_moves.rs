@@ -13,6 +13,7 @@ use quorate_api::v1::pools_client::PoolsClient;
 use quorate_client::{Client, v1};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, advance, sleep, timeout};
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Streaming};
 
@@ -30,6 +31,10 @@ struct Options {
     is_forwarded: bool,
     /// Like a generated client, it does not name its process on topology streams.
     is_anonymous: bool,
+    /// Like a worker of 0.9.0, it keeps no deadline.
+    allows_overlap: bool,
+    /// It says that it has dialled a load balancer.
+    is_behind_balancer: bool,
 }
 
 /// A worker that sends a keepalive every second, and never reconnects. Dropping it is a crash.
@@ -48,12 +53,20 @@ struct Setup {
     token: u64,
 }
 
-/// The worker's name is also that of its process.
+/// Unless a test says otherwise, the worker's name is also that of its process.
 fn of_process<T>(name: char, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let process = u64::from(name) << 16;
     request.metadata_mut().insert("quorate-process", process.into());
     request
+}
+
+fn advertised_address(replica: &Coordinator) -> String {
+    let replica = unstable::replica(replica);
+    let (_, own) = replica.identity().unwrap();
+    let members = replica.members().borrow().clone();
+    let own = members.into_iter().find(|member| member.node == own);
+    own.unwrap().client_address
 }
 
 impl Setup {
@@ -98,10 +111,20 @@ impl Setup {
     }
 
     async fn join(&self, pool: &str, name: char, options: Options) -> Worker {
+        self.join_from(name, pool, name, options).await
+    }
+
+    async fn join_from(&self, process: char, pool: &str, name: char, options: Options) -> Worker {
         let channels = Vec::from_iter((0..self.replicas.len()).map(|replica| self.channel(replica)));
         let mut topologies = Vec::new();
-        for channel in &channels {
-            let mut request = of_process(name, v1::WatchTopologyRequest::default());
+        for (channel, replica) in channels.iter().zip(&self.replicas) {
+            let mut request = of_process(process, v1::WatchTopologyRequest::default());
+            let dialled = match options.is_behind_balancer {
+                true => "balancer:2379".to_owned(),
+                false => advertised_address(replica),
+            };
+            let dialled = MetadataValue::from_bytes(dialled.as_bytes());
+            request.metadata_mut().insert_bin("quorate-dialled-bin", dialled);
             if options.is_anonymous {
                 request.metadata_mut().clear();
             }
@@ -125,10 +148,16 @@ impl Setup {
             let next = timeout(SECOND, queued.recv()).await;
             Some((next.unwrap_or(Some(Kind::KeepAlive(v1::KeepAlive {})))?, queued))
         });
-        let mut request = of_process(name, kinds.map(|kind| v1::JoinPoolRequest { kind: Some(kind) }));
+        let mut request = of_process(
+            process,
+            kinds.map(|kind| v1::JoinPoolRequest { kind: Some(kind) }),
+        );
         request
             .metadata_mut()
             .insert("quorate-forward", "leader".parse().unwrap());
+        if !options.allows_overlap {
+            request.metadata_mut().insert("quorate-deadline", 1.into());
+        }
         let entry = (self.leader + usize::from(options.is_forwarded)) % channels.len();
         let joined = PoolsClient::new(channels[entry].clone()).join_pool(request).await;
         let mut responses = joined.unwrap().into_inner();
@@ -182,18 +211,36 @@ async fn the_worker_leaves() {
 #[tokio::test(start_paused = true)]
 async fn its_process_ends() {
     for (options, want) in columns(GRACE, TTL) {
+        let (setup, _) = Setup::new(1, options).await;
+        setup.assert_moves(want).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn its_connections_close_and_may_have_passed_a_load_balancer() {
+    for (allows_overlap, want) in [(false, TTL), (true, GRACE)] {
         for is_anonymous in [false, true] {
-            let (setup, _) = Setup::new(
-                1,
-                Options {
-                    is_anonymous,
-                    ..options
-                },
-            )
-            .await;
+            let options = Options {
+                allows_overlap,
+                is_anonymous,
+                is_behind_balancer: !is_anonymous,
+                ..Options::default()
+            };
+            let (setup, _) = Setup::new(1, options).await;
             setup.assert_moves(want.clone()).await;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn its_load_balancer_ends_together_with_the_leader() {
+    let options = Options {
+        is_behind_balancer: true,
+        ..Options::default()
+    };
+    let (mut setup, owner) = Setup::new(3, options).await;
+    drop((setup.replicas.remove(setup.leader), owner));
+    setup.assert_moves(TTL).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -254,6 +301,7 @@ async fn the_worker_cancels_only_its_session_stream() {
             1,
             Options {
                 is_anonymous,
+                allows_overlap: is_anonymous,
                 ..Options::default()
             },
         )
@@ -313,16 +361,45 @@ async fn the_worker_misses_a_change_of_leader_while_clients_hold_all_watchers() 
 
 #[tokio::test(start_paused = true)]
 async fn another_process_takes_its_name() {
-    for (options, want) in columns(AT_ONCE, TTL) {
+    let overlapping = Options {
+        allows_overlap: true,
+        ..Options::default()
+    };
+    // The namesake's join waits a quarter of a second for signs of a crash.
+    let ttl = TTL.start - 0.3..TTL.end;
+    for (options, want) in columns(ttl, TTL).into_iter().chain([(overlapping, AT_ONCE)]) {
         let (setup, _owner) = Setup::new(1, options).await;
-        let _namesake = setup.join("p", 'a', options).await;
+        let _namesake = setup.join_from('z', "p", 'a', options).await;
         setup.assert_moves(want).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
+async fn its_process_restarts_under_the_same_name() {
+    // With three others, the crashes alone would look like a load balancer's restart.
+    for others in ["", "bcd"] {
+        let (setup, owner) = Setup::new(1, Options::default()).await;
+        let mut workers = vec![owner];
+        for name in others.chars() {
+            workers.push(setup.join("another", name, Options::default()).await);
+        }
+        drop(workers);
+        let _restarted = setup.join_from('z', "p", 'a', Options::default()).await;
+        setup.assert_moves(AT_ONCE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn its_process_gives_up_a_session_and_opens_another() {
+    let (setup, owner) = Setup::new(1, Options::default()).await;
+    drop((owner.requests, owner.responses));
+    let _again = setup.join("p", 'a', Options::default()).await;
+    setup.assert_moves(AT_ONCE).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_handler_does_not_stop() {
-    for (options, want) in columns(129.0..137.0, 139.0..149.0) {
+    for (options, want) in columns(139.0..149.0, 139.0..149.0) {
         let (setup, _owner) = Setup::new(1, options).await;
         setup.client.pool("p").drain("a").await.unwrap();
         setup.assert_moves(want).await;

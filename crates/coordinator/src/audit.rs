@@ -58,7 +58,7 @@ pub fn audit_rows(metadata: &Metadata) -> Result<ObjectCounts, Inconsistency> {
     audit.last_id = audit.last_id.max(audit.segments.last_id);
     index::audit::check(meta, &audit.collections)?;
     audit.check_pools(meta)?;
-    // Each session has a lease with the same id. Only a strict worker's lease can outlast its session.
+    // Each session has a lease with the same id. Only the lease of a fenced session can outlast it.
     if audit
         .sessions
         .iter()

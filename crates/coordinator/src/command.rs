@@ -55,7 +55,8 @@ pub enum CoordinatorCommand {
         /// Unknown ids are skipped.
         ids: Vec<LeaseId>,
     },
-    /// Ends a session against its worker's will. A strict worker keeps its work until its lease expires.
+    /// Ends a session against its worker's will. An [awaited](crate::Session::is_awaited) worker keeps its work until its
+    /// lease expires.
     FenceSession(LeaseId),
     /// Changes a pool.
     Pool(PoolCommand),

@@ -60,7 +60,8 @@ pub use reply::CoordinatorReply;
 pub use resource::{Resource, ResourceChange, ResourceKind};
 pub use segment_state::SegmentState;
 pub use session::{
-    PREPARES_CAPACITY, REPORTS_TAKEOVER_CAPACITY, STRICT_CAPACITY, Session, Worker, WorkerKind,
+    DEADLINE_CAPACITY, PREPARES_CAPACITY, REPORTS_TAKEOVER_CAPACITY, STRICT_CAPACITY, Session, Worker,
+    WorkerKind,
 };
 pub use state::CoordinatorState;
 pub use txn::ObjectCounts;

@@ -22,6 +22,8 @@ pub(crate) const BY_WORKER: Table<ScopedName<WorkerKind>, LeaseId> = Table::new(
 
 /// The key in [`Worker::capacity`] with which a worker promises to give up its work before its session can expire.
 pub const STRICT_CAPACITY: &str = "quorate.strict";
+/// The capacity that is 1 for a pool's worker that stops its items by its own clock: rule 6 of pool.proto.
+pub const DEADLINE_CAPACITY: &str = "quorate.deadline";
 /// The key in [`Worker::capacity`] with which a pool's worker asks for copies.
 pub const PREPARES_CAPACITY: &str = "quorate.prepares";
 /// The capacity that is 1 for a worker that reports when a promoted copy has taken its token.
@@ -62,6 +64,11 @@ impl Worker {
         self.capacity.get(PREPARES_CAPACITY) == Some(&1)
     }
 
+    /// Whether the worker stops its items before its session can expire.
+    pub fn keeps_deadline(&self) -> bool {
+        self.capacity.get(DEADLINE_CAPACITY) == Some(&1)
+    }
+
     /// Whether the worker asks for the strict mode.
     pub fn is_strict(&self) -> bool {
         self.capacity.get(STRICT_CAPACITY) == Some(&1)
@@ -90,6 +97,12 @@ impl Session {
         feature_level >= feature::POOLS
             && self.worker.is_strict()
             && self.work_as == Some(WorkerId(self.id.0))
+    }
+
+    /// Whether the worker's items wait until it has stopped them or its lease has expired, as long as it may be alive.
+    pub fn is_awaited(&self, feature_level: u32) -> bool {
+        self.is_strict(feature_level)
+            || (feature_level >= feature::WORKER_DEADLINES && self.worker.keeps_deadline())
     }
 
     /// The worker id, or the session id if the session has no worker id.

@@ -186,7 +186,7 @@ fn fence(
     }
     state.releases.remove(&worker.id);
     let session = context.image.session(worker.profile.session)?;
-    if session.is_strict(context.image.feature_level()) {
+    if session.is_awaited(context.image.feature_level()) {
         return Some(CoordinatorCommand::FenceSession(session.id));
     }
     Some(CoordinatorCommand::ExpireLeases {

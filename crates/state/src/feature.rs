@@ -83,6 +83,9 @@ pub const PREPARED_UPDATES: u32 = 14;
 /// Changes no command. It shows that every replica has had `require_permissions` true by default.
 pub const PERMISSIONS_BY_DEFAULT: u32 = 15;
 
+/// The items of a pool's worker that keeps a deadline wait for it, as those of a strict worker do, unless it has crashed.
+pub const WORKER_DEADLINES: u32 = 15;
+
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
 pub const FEATURE_LEVEL_MIN: u32 = 14;
 

@@ -2,11 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::{PREPARES_CAPACITY, PROCESS_CAPACITY, REPORTS_TAKEOVER_CAPACITY, Worker};
+use quorate_coordinator::{
+    DEADLINE_CAPACITY, PREPARES_CAPACITY, PROCESS_CAPACITY, REPORTS_TAKEOVER_CAPACITY, Worker,
+};
+use quorate_types::limits::ADDRESS_BYTES_MAX;
 use tonic::metadata::MetadataMap;
 
 const HEADER: &str = "quorate-label-bin";
 const PROCESS_HEADER: &str = "quorate-process";
+const DIALLED_HEADER: &str = "quorate-dialled-bin";
+const DEADLINE_HEADER: &str = "quorate-deadline";
 const PREPARES_HEADER: &str = "quorate-prepares";
 const REPORTS_TAKEOVER_HEADER: &str = "quorate-reports-takeover";
 const ZONE_HEADER: &str = "quorate-zone-bin";
@@ -44,6 +49,7 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
         ));
     }
     for (header, capacity) in [
+        (DEADLINE_HEADER, DEADLINE_CAPACITY),
         (PREPARES_HEADER, PREPARES_CAPACITY),
         (REPORTS_TAKEOVER_HEADER, REPORTS_TAKEOVER_CAPACITY),
     ] {
@@ -59,6 +65,12 @@ pub(crate) fn capacities(metadata: &MetadataMap) -> Result<Vec<(String, u64)>, S
 /// The id of the client's process, if the call has a valid one.
 pub(crate) fn process(metadata: &MetadataMap) -> Option<u64> {
     metadata.get(PROCESS_HEADER)?.to_str().ok()?.parse().ok()
+}
+
+/// The address that the client has dialled, if the call has one that a member could have.
+pub(crate) fn dialled(metadata: &MetadataMap) -> Option<String> {
+    let address = metadata.get_bin(DIALLED_HEADER)?.to_bytes().ok()?;
+    (address.len() <= ADDRESS_BYTES_MAX).then(|| String::from_utf8_lossy(&address).into_owned())
 }
 
 /// The zone of a `JoinPool` call, which may have none, or the rule that it breaks.

@@ -99,7 +99,8 @@ impl v1::cluster_server::Cluster for Cluster {
         let connection = request.extensions().get::<Connection>();
         let process = labels::process(request.metadata()).zip(connection.cloned());
         let watch = TopologyWatch {
-            _process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
+            process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
+            dialled: labels::dialled(request.metadata()),
             context: self.context.clone(),
             listeners: (!request.get_ref().hurried).then(|| Arc::clone(&self.listeners)),
             leadership: self.context.replica().leadership(),
@@ -153,7 +154,8 @@ impl v1::cluster_server::Cluster for Cluster {
 }
 
 struct TopologyWatch {
-    _process: Option<ProcessStream>,
+    process: Option<ProcessStream>,
+    dialled: Option<String>,
     context: ServiceContext,
     /// `None` if the stream is hurried.
     listeners: Option<Arc<()>>,
@@ -197,11 +199,25 @@ impl TopologyWatch {
         if reload_members || !self.membership.is_known() {
             self.members.mark_unchanged();
             self.membership = ClusterMembers::from_status(&self.context.replica().status());
+            let is_direct = self.has_dialled_own_address();
+            if let Some(process) = &mut self.process {
+                process.is_direct = is_direct;
+            }
         }
         let steps = self.started.elapsed().div_duration_f64(REPEAT_STEP).floor();
         self.next_send_at = Some(self.started + REPEAT_STEP.mul_f64(steps) + REPEAT_INTERVAL);
         self.last_sent = self.leadership.borrow_and_update().clone();
         Some(self.membership.topology(&self.last_sent))
+    }
+
+    /// Members that share an address advertise that of a load balancer.
+    fn has_dialled_own_address(&self) -> bool {
+        let (Some(dialled), Some((_, own))) = (&self.dialled, self.context.replica().identity()) else {
+            return false;
+        };
+        let members = self.members.borrow();
+        let owners = members.iter().filter(|member| member.client_address == *dialled);
+        owners.map(|member| member.node).eq([own])
     }
 
     /// Waits until a leadership change should be sent, or the periodic message is due. Returns `None` if the

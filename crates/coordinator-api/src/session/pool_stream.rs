@@ -173,18 +173,32 @@ impl PoolStream {
             pool::open_request(&open).map_err(|error| status::malformed(error.nested_in("open")))?;
         self.context.wait_for_start(deadline).await?;
         self.context.check_leader()?;
-        let join = match request {
+        let (mut worker, ttl_ms) = match request {
             OpenRequest::Resume { session, epoch } => return Ok((session, epoch)),
-            OpenRequest::New { mut worker, ttl_ms } => {
-                worker.capacity.extend(self.labels.drain(..));
-                worker.zone = std::mem::take(&mut self.zone);
-                PoolChange::Join { worker, ttl_ms }
-            }
+            OpenRequest::New { worker, ttl_ms } => (worker, ttl_ms),
         };
+        worker.capacity.extend(self.labels.drain(..));
+        worker.zone = std::mem::take(&mut self.zone);
         self.permission.require(&open.pool).await?;
-        let replacement = (self.context.replica().stale_image().ok())
-            .and_then(|image| image.pool(&open.pool)?.session_of(POOL_WORKER_KIND, &open.name))
-            .map(|old| self.registry.replacement(old, Some(&open.pool), self.client()));
+        let namesake = (self.context.replica().stale_image().ok()).and_then(|image| {
+            let old = image.pool(&open.pool)?.session_of(POOL_WORKER_KIND, &open.name)?;
+            Some((old, image.feature_level()))
+        });
+        let mut stopped = None;
+        if let Some((old, level)) = &namesake
+            && old.is_awaited(*level)
+            && !old.is_strict(*level)
+            && self.crashes.has_stopped(old, &worker).await
+        {
+            stopped = Some(old.id);
+        }
+        let replacement =
+            namesake.map(|(old, _)| self.registry.replacement(old, Some(&open.pool), self.client()));
+        let join = PoolChange::Join {
+            worker,
+            ttl_ms,
+            stopped,
+        };
         let proposal = pool::proposal(open.pool, join).map_err(status::malformed)?;
         match self.context.propose(&proposal, deadline).await? {
             Reply::Coordinator(CoordinatorReply::SessionOpened {

@@ -203,7 +203,8 @@ fn replace_promoted(txn: &Txn<'_>, state: &mut WorkState, planned: &WorkMove) ->
         "its handler did not take the token",
         txn.log_time,
     );
-    if worker::session(txn, from)?.worker.is_strict() {
+    let owner = worker::session(txn, from)?;
+    if owner.worker.is_strict() || owner.is_awaited(txn.counters.feature_level) {
         // The handler may have taken the token since, so it must stop first.
         state.next = Some(planned.to);
     } else {

@@ -34,7 +34,7 @@ pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rej
         Command::DropAlias(command) => alias::drop_alias(txn, command),
         Command::AlterAlias(command) => alias::alter(txn, command),
         Command::AllocId(command) => id::allocate(txn, command),
-        Command::OpenSession(command) => session::open(txn, command),
+        Command::OpenSession(command) => session::open(txn, command, None),
         Command::CloseSession(command) => {
             with_session(txn, command.session, |txn| session::close(txn, command))
         }
@@ -57,7 +57,11 @@ pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<R
         PoolChange::Put { key, payload, weight } => pool::put(txn, own, key, payload, *weight),
         PoolChange::Delete(key) => pool::delete(txn, own, key),
         PoolChange::SetWeight { key, weight } => pool::set_weight(txn, key, *weight),
-        PoolChange::Join { worker, ttl_ms } => pool::join(txn, own, worker, *ttl_ms),
+        PoolChange::Join {
+            worker,
+            ttl_ms,
+            stopped,
+        } => pool::join(txn, own, worker, *ttl_ms, *stopped),
         PoolChange::Report {
             session,
             epoch,

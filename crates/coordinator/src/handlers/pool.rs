@@ -118,12 +118,18 @@ pub(super) fn delete(txn: &mut Txn<'_>, pool: &mut Pool, key: &str) -> Result<Re
     Ok(DONE)
 }
 
-pub(super) fn join(txn: &mut Txn<'_>, pool: &Pool, worker: &Worker, ttl_ms: u64) -> Result<Reply, Rejection> {
+pub(super) fn join(
+    txn: &mut Txn<'_>,
+    pool: &Pool,
+    worker: &Worker,
+    ttl_ms: u64,
+    stopped: Option<LeaseId>,
+) -> Result<Reply, Rejection> {
     let worker = Worker {
         kind: POOL_WORKER_KIND,
         ..worker.clone()
     };
-    let reply = open(txn, &OpenSession { worker, ttl_ms })?;
+    let reply = open(txn, &OpenSession { worker, ttl_ms }, stopped)?;
     if let Reply::SessionOpened { session: id, .. } = reply {
         let pool = pool.name.clone();
         POOL_SESSIONS.put(txn, id, &PoolSession { id, pool });

@@ -51,7 +51,12 @@ pub(super) fn check_text(parameter: &str, text: &str) -> Result<(), Rejection> {
 
 /// Opens a session, which ends (fences) the worker's previous one. The new session inherits the worker id,
 /// and with it the assignments, unless either session is strict, copies are in use, or the crash is not the first.
-pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Rejection> {
+/// Nor does it inherit from a worker that keeps a deadline, unless the leader has seen that session `stopped`.
+pub(crate) fn open(
+    txn: &mut Txn<'_>,
+    command: &OpenSession,
+    stopped: Option<LeaseId>,
+) -> Result<Reply, Rejection> {
     let OpenSession { worker, ttl_ms } = command;
     worker.check(txn.scope() == Scope::ROOT)?;
     check_range("ttl_ms", *ttl_ms, SESSION_TTL_MS_MIN, SESSION_TTL_MS_MAX)?;
@@ -67,9 +72,10 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
 
     let mut worker_id = None;
     let level = txn.counters.feature_level;
+    let must_wait = |old: Session| old.is_strict(level) || (old.is_awaited(level) && stopped != Some(old.id));
     if let Some(old) = replaced
         && level >= feature::POOLS
-        && (worker.is_strict() || session::get(txn, old).is_some_and(|old| old.is_strict(level)))
+        && (worker.is_strict() || session::get(txn, old).is_some_and(must_wait))
     {
         fence(txn, old);
     } else if let Some(old) = replaced {
@@ -108,7 +114,7 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
     })
 }
 
-/// Ends a session whose worker may still be working. A strict worker's lease stays, without any further renewal,
+/// Ends a session whose worker may still be working. An awaited worker's lease stays, without any further renewal,
 /// and its work is reclaimed only when that expires.
 pub(crate) fn fence(txn: &mut Txn<'_>, id: LeaseId) -> Reply {
     let Some(session) = session::get(txn, id) else {
@@ -116,8 +122,9 @@ pub(crate) fn fence(txn: &mut Txn<'_>, id: LeaseId) -> Reply {
     };
     crash::record(txn, id, false);
     end(txn, id);
-    let has_work = work::worker::get(txn, session.worker_or_session_id()).is_some();
-    if !(has_work && session.is_strict(txn.counters.feature_level)) {
+    let keeps_lease = session.is_awaited(txn.counters.feature_level)
+        && work::worker::await_lease(txn, session.worker_or_session_id(), id);
+    if !keeps_lease {
         lease::revoke(txn, id);
     }
     Reply::LeasesExpired { count: 1 }

@@ -30,6 +30,7 @@ impl PoolCommand {
                 feature::CRASH_COUNTS
             }
             PoolChange::SetPolicy(_) => feature::LASTING_RUNS,
+            PoolChange::Join { stopped: Some(_), .. } => feature::WORKER_DEADLINES,
             PoolChange::SetWeight { .. } => feature::ITEM_WEIGHTS,
             PoolChange::Work(command) => command.feature_level().max(feature::POOLS),
             _ => feature::POOLS,
@@ -55,7 +56,12 @@ pub enum PoolChange {
     /// Changes only the weight of an item. The reply is `Stepped`, which is done if the item exists.
     SetWeight { key: String, weight: u64 },
     /// Opens the session of a worker, whose kind is ignored.
-    Join { worker: Worker, ttl_ms: u64 },
+    Join {
+        worker: Worker,
+        ttl_ms: u64,
+        /// The live session of this name, if the leader has seen that its worker runs nothing any more.
+        stopped: Option<LeaseId>,
+    },
     /// Records a worker's reports.
     Report {
         session: LeaseId,
@@ -90,7 +96,7 @@ stored_enum! {
         Delete(key) <=> Delete(key);
         SetPolicy(settings) <=> SetPolicy(settings);
         SetWeight { key, weight } <=> SetWeight(v1::SetPoolItemWeight { key, weight });
-        Join { worker, ttl_ms } <=> Join(v1::JoinPool { worker, ttl_ms });
+        Join { worker, ttl_ms, stopped } <=> Join(v1::JoinPool { worker, ttl_ms, stopped_session_id: stopped });
         Report { session, epoch, reports } <=> Report(v1::ReportRuns { session_id: session, epoch, reports });
         Work(command) <=> Work(v1::WorkCommand { command });
     }

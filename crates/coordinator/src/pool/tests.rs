@@ -7,8 +7,9 @@ use super::row::{ITEMS_MAX, POOLS, POOLS_MAX, TOTAL_BYTES_MAX};
 use crate::fixture::{TestState, format_outcome, worker};
 use crate::work::policy::POOL_WORKER_KIND;
 use crate::{
-    CloseSession, CollectionId, CoordinatorCommand as Command, OpenSession, PoolView, QueryReplicaId,
-    STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkMove, WorkReport, WorkStatus, WorkerKind,
+    CloseSession, CollectionId, CoordinatorCommand as Command, DEADLINE_CAPACITY, OpenSession, PoolView,
+    QueryReplicaId, STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkMove, WorkReport, WorkStatus,
+    WorkerKind,
 };
 
 const HELD: WorkStatus = WorkStatus::Held { generation: 0 };
@@ -26,7 +27,11 @@ struct Test(TestState);
 
 impl Test {
     fn new() -> Self {
-        let mut test = Self(TestState::at_feature_level(feature::POOLS));
+        Self::at(feature::POOLS)
+    }
+
+    fn at(feature_level: u32) -> Self {
+        let mut test = Self(TestState::at_feature_level(feature_level));
         test.change(put("k", "one", 1));
         test
     }
@@ -53,6 +58,18 @@ impl Test {
         self.change(PoolChange::Join {
             worker,
             ttl_ms: 5_000,
+            stopped: None,
+        });
+        self.pool().session_of(POOL_WORKER_KIND, name).unwrap()
+    }
+
+    fn join_with_deadline(&mut self, name: &str, stopped: Option<&Session>) -> Session {
+        let mut worker = worker(name);
+        worker.capacity.insert(DEADLINE_CAPACITY.into(), 1);
+        self.change(PoolChange::Join {
+            worker,
+            ttl_ms: 5_000,
+            stopped: stopped.map(|session| session.id),
         });
         self.pool().session_of(POOL_WORKER_KIND, name).unwrap()
     }
@@ -190,6 +207,35 @@ fn the_item_of_a_fenced_strict_worker_moves_only_after_the_lease_has_expired() {
         test.reclaim(&b);
         assert!(test.token(&a) > Some(second));
     }
+}
+
+#[test]
+fn a_namesake_inherits_from_a_stopped_worker_and_waits_for_the_lease_of_any_other() {
+    let mut test = Test::at(feature::WORKER_DEADLINES);
+    let first = test.join_with_deadline("a", None);
+    test.assign(None, &first).unwrap();
+    let second = test.join_with_deadline("a", Some(&first));
+    let inherited = test.token(&second).unwrap();
+
+    // The leader's evidence is about a session that was replaced before this join.
+    let third = test.join_with_deadline("a", Some(&first));
+    test.reclaim(&second);
+    assert!(!test.0.image().session_is_live(second.id, second.epoch));
+    assert_eq!(test.assign(None, &third), None);
+    test.0
+        .apply(&Command::ExpireLeases { ids: vec![second.id] })
+        .unwrap();
+    test.reclaim(&second);
+    assert!(test.assign(None, &third) > Some(inherited));
+}
+
+#[test]
+fn a_namesake_inherits_at_once_below_the_level_of_deadlines() {
+    let mut test = Test::at(feature::WORKER_DEADLINES - 1);
+    let old = test.join_with_deadline("a", None);
+    let first = test.assign(None, &old).unwrap();
+    let new = test.join_with_deadline("a", None);
+    assert!(test.token(&new) > Some(first));
 }
 
 #[test]

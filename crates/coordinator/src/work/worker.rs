@@ -41,6 +41,8 @@ pub struct WorkerState {
     pub prepared_at: LogTime,
     /// Whether its standbys were promoted, and it has not resumed its session since. It gets no new assignments.
     pub disconnected: bool,
+    /// The lease of its fenced session. `None` if that lease has the worker's own id, as it has before any restart.
+    pub(crate) fenced_lease: Option<LeaseId>,
 }
 
 /// A worker's load of one kind of work.
@@ -96,7 +98,7 @@ impl WorkerState {
 stored_row! {
     WorkerState <=> v1::WorkerRow {
         kind, draining, loads, progress, crash, copies, preparing, disconnected;
-        session_id: session, prepared_at_ms: prepared_at
+        session_id: session, prepared_at_ms: prepared_at, fenced_lease_id: fenced_lease
     }
     key WorkerId = id => [id];
 }
@@ -131,6 +133,7 @@ pub(crate) fn record_new_session(txn: &mut Txn<'_>, id: WorkerId, session: &Sess
         preparing: 0,
         prepared_at: LogTime(0),
         disconnected: false,
+        fenced_lease: None,
         loads,
         progress: (txn.counters.feature_level >= feature::WORKER_HEALTH).then_some(progress),
     };
@@ -143,6 +146,18 @@ pub(crate) fn record_session_end(txn: &mut Txn<'_>, id: WorkerId) {
         (worker.session, worker.progress) = (None, None);
         put(txn, &worker);
     }
+}
+
+/// Keeps a worker's assignments until `lease` has ended. Returns whether it has any.
+pub(crate) fn await_lease(txn: &mut Txn<'_>, id: WorkerId, lease: LeaseId) -> bool {
+    let Some(mut worker) = get(txn, id) else {
+        return false;
+    };
+    if lease.0 != id.0 {
+        worker.fenced_lease = Some(lease);
+        put(txn, &worker);
+    }
+    true
 }
 
 /// Starts or stops draining a worker. Returns whether it has a live session.
@@ -241,9 +256,11 @@ pub(crate) fn session(rows: &impl Rows, id: WorkerId) -> Option<Session> {
     session::get(rows, get(rows, id)?.session?)
 }
 
-/// Whether a worker's assignments can be reclaimed: its session has ended, and so has a strict worker's lease.
+/// Whether a worker's assignments can be reclaimed: its session has ended, and so has that session's lease.
 pub(crate) fn is_gone(rows: &impl Rows, id: WorkerId) -> bool {
-    get(rows, id).is_some_and(|worker| worker.session.is_none()) && lease::get(rows, LeaseId(id.0)).is_none()
+    get(rows, id).is_some_and(|worker| {
+        worker.session.is_none() && lease::get(rows, worker.fenced_lease.unwrap_or(LeaseId(id.0))).is_none()
+    })
 }
 
 pub(crate) fn decode_row(key: &[u8], value: &[u8]) -> Option<WorkerState> {

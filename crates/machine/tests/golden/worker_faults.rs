@@ -217,6 +217,7 @@ impl Script {
         let join = PoolChange::Join {
             worker,
             ttl_ms: 5_000,
+            stopped: None,
         }
         .in_pool("p");
         self.apply(join.clone());
@@ -266,7 +267,14 @@ impl Script {
         let [first, second] = ["first", "second"].map(|name| {
             let (mut worker, ttl_ms) = (self.open(WorkerKind::DataNode, name).worker, 5_000);
             worker.capacity.insert(PREPARES_CAPACITY.into(), 1);
-            self.apply(PoolChange::Join { worker, ttl_ms }.in_pool("c"));
+            self.apply(
+                PoolChange::Join {
+                    worker,
+                    ttl_ms,
+                    stopped: None,
+                }
+                .in_pool("c"),
+            );
             pool(self).session_of(WorkerKind::DataNode, name).unwrap()
         });
         let (owner, worker) = (first.worker_or_session_id(), second.worker_or_session_id());
@@ -393,7 +401,14 @@ impl Script {
     fn join(&mut self, pool: &str, name: &str) -> WorkerId {
         let (mut worker, ttl_ms) = (self.open(WorkerKind::DataNode, name).worker, 5_000);
         worker.capacity.insert(PREPARES_CAPACITY.into(), 1);
-        self.apply(PoolChange::Join { worker, ttl_ms }.in_pool(pool));
+        self.apply(
+            PoolChange::Join {
+                worker,
+                ttl_ms,
+                stopped: None,
+            }
+            .in_pool(pool),
+        );
         self.machine
             .image()
             .pool(pool)

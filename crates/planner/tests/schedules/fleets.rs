@@ -81,6 +81,7 @@ fn an_item_without_an_owner_does_not_wait_for_the_moves_of_another_pool() {
         PoolChange::Join {
             worker,
             ttl_ms: 10_000,
+            stopped: None,
         },
     ] {
         real.apply(&CoordinatorCommand::Pool(change.in_pool("q")));

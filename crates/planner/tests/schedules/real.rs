@@ -133,6 +133,7 @@ impl Control for Real {
         self.change(PoolChange::Join {
             worker,
             ttl_ms: TTL_MS,
+            stopped: None,
         });
         let pool = self.pool();
         let session = pool.session_of(POOL_WORKER_KIND, name).unwrap();

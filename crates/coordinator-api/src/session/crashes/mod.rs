@@ -3,6 +3,7 @@
 //! A worker has crashed if its session has no stream, and this replica, while responsive, has seen its
 //! [process](processes) close all its streams here. A cancelled session stream is not enough: clients cancel when
 //! the leader is slow. If [most sessions](mass_breaks) lose their streams at once, a proxy is blamed instead.
+//! For a worker that keeps a deadline, one of those streams must be direct: a load balancer can close the others.
 //! A live process can also report the crash of one of its workers.
 //!
 //! `docs/build/pools.md` has the results for users.
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use quorate_coordinator::{CLIENT_PROCESS_CAPACITY, LeaseId, PROCESS_CAPACITY};
+use quorate_coordinator::{CLIENT_PROCESS_CAPACITY, LeaseId, PROCESS_CAPACITY, Session, Worker};
 use quorate_host::{Connection, EndReason};
 use quorate_replica::{ChangeReason, Replica};
 use quorate_server::Lifecycle;
@@ -45,6 +46,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 const STALL: Duration = Duration::from_secs(2);
 /// A new leader serves the waiting requests before it reads all sessions.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(100);
+/// A restarted worker can join before the leader has read that its predecessor has ended.
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_millis(250);
+const PREDECESSOR_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) struct CrashDetector {
     replica: Replica,
@@ -70,7 +74,13 @@ enum Loss {
     Broken(Connection),
     /// The process lives on, and has reported the crash itself.
     Abandoned,
-    WithPreviousLeader,
+    /// As with the previous leader: only the process's streams can show what has happened.
+    Unseen,
+}
+
+fn process_id(worker: &Worker) -> Option<u64> {
+    let stored = |name: &str| worker.capacity.get(name).copied();
+    stored(PROCESS_CAPACITY).or(stored(CLIENT_PROCESS_CAPACITY))
 }
 
 impl CrashDetector {
@@ -117,6 +127,30 @@ impl CrashDetector {
         self.start_check(session, Loss::Abandoned);
     }
 
+    /// Whether the worker of `old` runs nothing any more, so that `new`, which takes its name, need not wait for the TTL.
+    ///
+    /// A namesake shows that the closes were no proxy's restart, so it does not matter how many there were.
+    pub(super) async fn has_stopped(&self, old: &Session, new: &Worker) -> bool {
+        let id = process_id(&old.worker);
+        // A worker opens another session only while it runs nothing, as when its first `open` got no response.
+        let is_same_process = id.is_some() && id == process_id(new);
+        let is_suspected = || self.replica.sessions().is_ok_and(|all| all.is_suspected(old.id));
+        let stopping = async {
+            loop {
+                if !self.registry.has_stream(old.id) {
+                    let mut process = id.and_then(|id| self.lock().processes.watch(id));
+                    process = process.filter(|process| process.borrow().closed.is_some());
+                    let closed = self.wait_for_evidence(&Loss::Unseen, process.as_mut(), true);
+                    if is_same_process || is_suspected() || closed.await.is_some() {
+                        return;
+                    }
+                }
+                sleep(PREDECESSOR_POLL_INTERVAL).await;
+            }
+        };
+        timeout(PREDECESSOR_TIMEOUT, stopping).await.is_ok()
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -151,7 +185,7 @@ impl CrashDetector {
                 let sessions =
                     Vec::from_iter(self.replica.stale_image().ok()?.leases().map(|lease| lease.id));
                 for session in sessions {
-                    self.start_check(session, Loss::WithPreviousLeader);
+                    self.start_check(session, Loss::Unseen);
                     consume_budget().await;
                 }
             }
@@ -162,24 +196,16 @@ impl CrashDetector {
     fn start_check(self: &Arc<Self>, session: LeaseId, loss: Loss) -> Option<()> {
         // Without a runtime, the process is shutting down.
         let runtime = Handle::try_current().ok()?;
-        let stored = self
-            .replica
-            .stale_image()
-            .ok()?
-            .any_session(session)?
-            .worker
-            .capacity;
-        let process = stored
-            .get(PROCESS_CAPACITY)
-            .or(stored.get(CLIENT_PROCESS_CAPACITY))
-            .filter(|_| !matches!(loss, Loss::Abandoned));
+        let worker = self.replica.stale_image().ok()?.any_session(session)?.worker;
+        let process = process_id(&worker).filter(|_| !matches!(loss, Loss::Abandoned));
+        let must_be_direct = worker.keeps_deadline();
         let mut state = self.lock();
         if self.registry.has_stream(session) {
             return None;
         }
-        let process = process.and_then(|id| state.processes.watch(*id));
+        let process = process.and_then(|id| state.processes.watch(id));
         let withdrawn = self.lifecycle.stopping.child_token();
-        if matches!(loss, Loss::WithPreviousLeader) && state.checks.contains_key(&session) {
+        if matches!(loss, Loss::Unseen) && state.checks.contains_key(&session) {
             return None;
         }
         if let Some(earlier) = state.checks.insert(session, withdrawn.clone()) {
@@ -188,7 +214,7 @@ impl CrashDetector {
         drop(state);
         let detector = Arc::clone(self);
         let checking = async move {
-            let check = detector.check(session, loss, process, &withdrawn);
+            let check = detector.check(session, loss, process, must_be_direct, &withdrawn);
             withdrawn.run_until_cancelled(check).await;
             let mut state = detector.lock();
             if !withdrawn.is_cancelled() {
@@ -205,15 +231,16 @@ impl CrashDetector {
         session: LeaseId,
         loss: Loss,
         mut process: Option<watch::Receiver<Process>>,
+        must_be_direct: bool,
         withdrawn: &CancellationToken,
     ) -> Option<()> {
         // Every break counts for the guard, because a proxy also carries forwarded streams. A change of leader ends
         // all streams, so then only the apparent crashes count.
-        let is_break = !matches!(loss, Loss::WithPreviousLeader);
+        let is_break = !matches!(loss, Loss::Unseen);
         if matches!(loss, Loss::Broken(_)) {
             self.guard_against_proxy_restart(session)?;
         }
-        let evidence = self.wait_for_evidence(&loss, process.as_mut());
+        let evidence = self.wait_for_evidence(&loss, process.as_mut(), must_be_direct);
         if timeout(EVIDENCE_AGE_MAX, evidence).await != Ok(Some(())) {
             if is_break && self.registry.log.admits_worker_line() {
                 tracing::info!(
@@ -262,16 +289,18 @@ impl CrashDetector {
         &self,
         loss: &Loss,
         process: Option<&mut watch::Receiver<Process>>,
+        must_be_direct: bool,
     ) -> Option<()> {
         let (closed_at, last, own) = match (process, loss) {
             (_, Loss::Abandoned) => return Some(()),
             (Some(process), _) => {
-                let close = process
-                    .wait_for(|now| now.closed.is_some())
-                    .await
-                    .ok()?
-                    .closed
-                    .clone()?;
+                let close = {
+                    let ended = process.wait_for(|now| now.closed.is_some()).await.ok()?;
+                    match must_be_direct {
+                        true => ended.direct_close()?,
+                        false => ended.closed.clone()?,
+                    }
+                };
                 let own = match loss {
                     Loss::Broken(connection) => connection.clone(),
                     _ if close.stream_age < STREAM_AGE_MIN => return None,
@@ -280,11 +309,11 @@ impl CrashDetector {
                 (close.at, close.connection, own)
             }
             // For a client that does not name its process, the connection stands for it.
-            (None, Loss::Broken(connection)) => {
+            (None, Loss::Broken(connection)) if !must_be_direct => {
                 connection.wait_for_end().await;
                 (Instant::now(), connection.clone(), connection.clone())
             }
-            (None, Loss::WithPreviousLeader) => return None,
+            (None, _) => return None,
         };
         let by_worker = tokio::join!(biased; self.is_closed_by_worker(&last), self.is_closed_by_worker(&own));
         let state = self.lock();

@@ -20,6 +20,11 @@ fn commands() {
     let join = JoinPool {
         worker: Some(Worker::default()),
         ttl_ms: 2,
+        stopped_session_id: 0,
+    };
+    let restart = JoinPool {
+        stopped_session_id: 3,
+        ..JoinPool::default()
     };
     let reports = vec![RunReport {
         token: 3,
@@ -41,6 +46,7 @@ fn commands() {
             "0a017052050a016b1003",
         ),
         (Change::Join(join), "0a017022040a001002"),
+        (Change::Join(restart), "0a017022021803"),
         (Change::Report(report), "0a01702a0a080110021a0408031200"),
         (Change::Work(WorkCommand::default()), "0a01703200"),
     ] {

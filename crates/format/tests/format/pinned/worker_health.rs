@@ -195,6 +195,11 @@ fn copies() {
         ..Default::default()
     };
     assert_bytes(&worker, "3801400248035001");
+    let fenced = WorkerRow {
+        fenced_lease_id: 2,
+        ..Default::default()
+    };
+    assert_bytes(&fenced, "5802");
     let changes = vec![CopyChange {
         work: Some(Work::default()),
         worker: 2,

@@ -113,6 +113,12 @@ impl Sessions {
         }
     }
 
+    /// Whether the session is in the grace period that [`Self::suspect`] starts.
+    #[must_use]
+    pub fn is_suspected(&self, session: LeaseId) -> bool {
+        self.lessor.is_in_grace(session)
+    }
+
     /// Ends a session. Closing again is harmless.
     pub async fn close(
         &self,
