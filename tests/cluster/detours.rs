@@ -327,6 +327,38 @@ async fn a_strict_worker_keeps_its_item_if_a_proxy_loses_only_its_stream() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_worker_that_is_cut_off_stops_its_item_in_time_unless_it_allows_an_overlap() {
+    for allows_overlap in [false, true] {
+        let setup = Setup::new(1, SECOND).await;
+        let (started, mut guards) = unbounded_channel();
+        let builder = Worker::pool(&setup.client, "pool", "worker");
+        let builder = if allows_overlap {
+            builder.allow_overlap()
+        } else {
+            builder
+        };
+        let worker = builder.start(move |item| {
+            let _ = started.send(item.guard());
+            std::future::pending()
+        });
+        let (_worker, guard) = (worker.await.unwrap(), guards.recv().await.unwrap());
+        setup.set_client_fault(|_| Action::Stall);
+        sleep(5 * SECOND - SECOND / 10).await;
+        assert!(!guard.is_cancelled());
+        sleep(2 * SECOND).await;
+        assert_eq!(guard.is_cancelled(), !allows_overlap);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_worker_cannot_allow_an_overlap() {
+    let setup = Setup::new(1, SECOND).await;
+    let builder = Worker::pool(&setup.client, "pool", "worker");
+    let started = builder.strict().allow_overlap().start(async |_| Ok(())).await;
+    assert!(matches!(started, Err(quorate_client::Error::Invalid { .. })));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_item_of_a_dropped_worker_moves_after_the_grace_unless_it_is_strict() {
     for (is_strict, seconds) in [(false, 3..4), (true, 8..12)] {
         let setup = Setup::new(1, 3 * SECOND).await;

@@ -1,6 +1,6 @@
 //! A pool worker that prints when each item starts and stops. The payload selects how the item behaves.
 //!
-//! Usage: `pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout|prepares]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
+//! Usage: `pool_worker POOL NAME TTL_MS strict|lax|overlap [broken|stop-timeout|prepares]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
 //! `QUORATE_USER` say. SIGTERM drains it, and SIGINT closes it. With `NAME,NAME,...` it runs several workers, each with its own client.
 
 use std::env;
@@ -86,7 +86,9 @@ fn connect() -> Result<Client, HandlerError> {
 async fn run() -> Result<(), HandlerError> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [pool, names, ttl_ms, mode, rest @ ..] = &arguments[..] else {
-        return Err("usage: pool_worker POOL NAME TTL_MS strict|lax [broken|stop-timeout|prepares]".into());
+        return Err(
+            "usage: pool_worker POOL NAME TTL_MS strict|lax|overlap [broken|stop-timeout|prepares]".into(),
+        );
     };
     let ttl = Duration::from_millis(ttl_ms.parse()?);
     try_join_all(names.split(',').map(|name| work(pool, name, ttl, mode, rest))).await?;
@@ -105,6 +107,8 @@ async fn work(
     let mut builder = Worker::pool(&connect()?, pool, name).ttl(ttl);
     if mode == "strict" {
         builder = builder.strict();
+    } else if mode == "overlap" {
+        builder = builder.allow_overlap();
     }
     if rest == ["stop-timeout"] {
         builder = builder.stop_timeout(Duration::from_secs(1));

@@ -24,7 +24,7 @@ pub(super) enum Event {
         requests: UnboundedSender<Option<RequestKind>>,
         digest: Option<u64>,
     },
-    /// The leader has renewed a strict worker's session for a request that was sent at this time.
+    /// The leader has renewed the session for a request that was sent at this time.
     Renewed(Instant),
     Order(v1::RunOrder),
     Drained,
@@ -159,7 +159,7 @@ impl Connection {
 
     fn on_renewed(&mut self, sent_at: Instant) {
         // The old stream may have renewed the session since the `open` of its replacement was sent.
-        if self.is_strict && Some(sent_at) > self.renewed_at {
+        if Some(sent_at) > self.renewed_at {
             self.renewed_at = Some(sent_at);
             self.emit(Event::Renewed(sent_at));
         }

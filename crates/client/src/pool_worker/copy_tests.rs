@@ -64,7 +64,7 @@ impl Test {
     }
 
     async fn report(&mut self) -> Option<(u64, State)> {
-        let report = timeout(MINUTE, self.runs.next_report()).await.ok()?;
+        let report = timeout(MINUTE, self.runs.next_report()).await.ok()?.unwrap();
         Some((report.token, report.state()))
     }
 }
@@ -104,6 +104,14 @@ async fn the_deadline_spares_a_copy_but_withholds_its_token() {
     assert_eq!(test.report().await, Some((2, State::Loading)));
     assert_eq!(test.report().await, Some((2, State::Stopped)));
     assert!(copy.ownership().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stuck_copy_that_is_forgotten_does_not_end_the_worker() {
+    let (mut test, copy) = Test::with_prepared_copy().await;
+    let _guard = copy.guard();
+    test.order(Action::Forget, 1, Vec::new());
+    assert_eq!(test.report().await, None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,13 +1,21 @@
-//! The deadline of a strict worker: rule 6 of pool.proto.
+//! The deadline by which a worker stops its items: rule 6 of pool.proto.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(super) const DEADLINE_HEADER: &str = "quorate-deadline";
+
 pub(super) type Deadline = watch::Receiver<Option<Instant>>;
+
+/// The deadline once a request that was sent at `sent_at` has renewed the session.
+pub(super) fn after_renewal(sent_at: Instant, ttl: Duration) -> Instant {
+    sent_at + ttl * 2 / 3
+}
 
 pub(super) fn has_passed(deadline: Option<Instant>) -> bool {
     deadline.is_some_and(|deadline| deadline <= Instant::now())

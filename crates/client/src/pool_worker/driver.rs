@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 
 use super::connection::{Connection, Event};
+use super::deadline::{DEADLINE_HEADER, after_renewal};
 use super::monitor::PoolWorkerMonitor;
 use super::opener::Opener;
 use super::runs::Runs;
@@ -44,10 +45,16 @@ pub(super) struct Driver {
 impl Driver {
     /// Returns the number of items that were not handed over.
     pub(super) async fn run(mut self) -> Result<usize, Error> {
+        if self.open.strict && !self.keeps_deadline() {
+            return Err(Error::Invalid {
+                field: "allow_overlap".to_owned(),
+                message: "a strict worker cannot allow an overlap".to_owned(),
+            });
+        }
         loop {
             let ended = self.run_session().await;
             let cancelled = self.cancelled.unwrap_or(self.runs.running());
-            let ended = self.runs.clear().await.and(ended);
+            let ended = self.runs.clear_lost().await.and(ended);
             self.requests = None;
             let (pool, name) = (&self.open.pool, &self.open.name);
             ended.inspect_err(|error| tracing::warn!(pool, name, %error, "a pool worker has stopped"))?;
@@ -65,6 +72,10 @@ impl Driver {
         }
     }
 
+    fn keeps_deadline(&self) -> bool {
+        self.metadata.contains_key(DEADLINE_HEADER)
+    }
+
     async fn run_session(&mut self) -> Result<(), Error> {
         let (sender, mut events) = mpsc::unbounded_channel();
         let opener = Opener {
@@ -80,7 +91,11 @@ impl Driver {
                 tokio::select! {
                     biased;
                     Ok(()) = self.goal.changed() => self.pursue_goal().await?,
-                    report = self.runs.next_report() => self.send(RequestKind::Report(report)),
+                    report = self.runs.next_report() => match report {
+                        Ok(report) => self.send(RequestKind::Report(report)),
+                        // The other runs must end first, because the leader takes the worker's end for a crash.
+                        Err(stuck) => return self.runs.clear_lost().await.and(Err(stuck)),
+                    },
                     Some(event) = events.recv() => self.on_event(event).await?,
                 }
             }
@@ -107,16 +122,17 @@ impl Driver {
                     .for_each(|report| self.send(RequestKind::Report(report)));
                 self.pursue_goal().await?;
             }
-            Event::Renewed(sent_at) => self
-                .runs
-                .set_deadline(sent_at + Duration::from_millis(self.open.ttl_ms) * 2 / 3),
+            Event::Renewed(sent_at) if self.keeps_deadline() => {
+                let ttl = Duration::from_millis(self.open.ttl_ms);
+                self.runs.set_deadline(after_renewal(sent_at, ttl));
+            }
             Event::Order(order) if self.cancelled.is_none() => {
                 if let Some(report) = self.runs.on_order(order) {
                     self.send(RequestKind::Report(report));
                 }
             }
             Event::Drained if *self.goal.borrow() == Goal::Drain => self.close().await?,
-            Event::Order(_) | Event::Drained => {}
+            Event::Renewed(_) | Event::Order(_) | Event::Drained => {}
         }
         Ok(())
     }

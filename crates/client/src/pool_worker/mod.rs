@@ -30,6 +30,7 @@ use crate::handle::Handle;
 use crate::session::millis;
 use crate::worker::{HandlerError, TTL_DEFAULT, Worker};
 pub use copy::ItemCopy;
+use deadline::DEADLINE_HEADER;
 use driver::{Driver, Goal};
 pub use handler_test::HandlerTest;
 pub use item::{Item, ItemGuard};
@@ -66,6 +67,7 @@ impl Worker {
         let mut metadata = MetadataMap::new();
         let process = client.handle.core().topology.next_worker_process();
         metadata.insert("quorate-process", process.into());
+        metadata.insert(DEADLINE_HEADER, MetadataValue::from_static("1"));
         PoolWorkerBuilder {
             handle: client.handle.clone(),
             open,
@@ -88,8 +90,17 @@ pub struct PoolWorkerBuilder {
 }
 
 impl PoolWorkerBuilder {
-    /// Keeps an item's owners from overlapping. The worker cancels its handlers after two thirds of the TTL without a
-    /// renewal, and the items of a lost worker wait for the whole TTL.
+    /// Lets the handlers run on while the session is not renewed, as in an outage of the cluster. An item can then run on
+    /// two workers for any length of time, so check its [token](Item::token) at each write.
+    ///
+    /// By default the worker cancels its handlers after two thirds of the TTL without a renewal, before its items can move.
+    pub fn allow_overlap(mut self) -> Self {
+        self.metadata.remove(DEADLINE_HEADER);
+        self
+    }
+
+    /// Makes the items of a lost worker wait for the whole TTL, also if its closed connections suggest a crash. The
+    /// worker fails with [`Error::Invalid`] if it also [allows an overlap](Self::allow_overlap).
     pub fn strict(mut self) -> Self {
         self.open.strict = true;
         self
@@ -133,8 +144,9 @@ impl PoolWorkerBuilder {
         self
     }
 
-    /// Limits how long a worker that leaves or has lost its session waits for each cancelled item. The worker then
-    /// fails with [`Error::StopTimeout`], and does not release that item. Zero, the default, means no limit.
+    /// Sets how long a cancelled handler may take to end. After that the worker fails with [`Error::StopTimeout`] if it
+    /// has lost the item or is leaving, and does not release the item. Zero, the default, means 30 seconds for a lost
+    /// item, and no limit for a worker that leaves.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.stop_timeout = (!timeout.is_zero()).then_some(timeout.min(STOP_TIMEOUT_MAX));
         self

@@ -57,7 +57,7 @@ pub(super) struct Runs {
     tasks: Tasks,
     state_sender: mpsc::UnboundedSender<(RunId, State)>,
     states: mpsc::UnboundedReceiver<(RunId, State)>,
-    /// Only a strict worker has a deadline.
+    /// `None` if the worker allows an overlap.
     deadline: watch::Sender<Option<Instant>>,
     is_deadline_handled: bool,
 }
@@ -226,16 +226,30 @@ impl Runs {
         });
     }
 
-    /// Cancels all runs, waits until they have ended, and forgets them.
+    /// Cancels all runs, waits until they have ended, and forgets them. Only a stop timeout limits the wait.
     pub(super) async fn clear(&mut self) -> Result<(), Error> {
-        self.table.clear();
-        self.copies.clear();
-        self.tasks.stop_all().await
+        self.stop_all(self.tasks.has_stop_timeout()).await
     }
 
-    /// Waits for the next report to send, and enforces the deadline meanwhile. Cancel-safe.
-    pub(super) async fn next_report(&mut self) -> v1::RunReport {
+    /// Like [`Self::clear`], for items that may have new owners. It fails once only stuck runs remain.
+    pub(super) async fn clear_lost(&mut self) -> Result<(), Error> {
+        self.stop_all(true).await
+    }
+
+    async fn stop_all(&mut self, gives_up: bool) -> Result<(), Error> {
+        self.table.clear();
+        self.copies.clear();
+        self.tasks.stop_all(gives_up).await
+    }
+
+    /// Waits for the next report to send, and enforces the deadline meanwhile. Fails if a run that the cluster has
+    /// forgotten is stuck, because its item may have a new owner. Cancel-safe.
+    pub(super) async fn next_report(&mut self) -> Result<v1::RunReport, Error> {
         loop {
+            let is_lost = |id: &RunId| !self.table.contains_key(id) && !self.copies.contains_key(id);
+            if self.tasks.stuck().any(is_lost) {
+                return Err(self.tasks.stop_timeout_error());
+            }
             let deadline = self.deadline.borrow().filter(|_| !self.is_deadline_handled);
             let report = tokio::select! {
                 biased;
@@ -249,7 +263,7 @@ impl Runs {
                 Some((id, state)) = self.states.recv() => self.on_state(&id, state),
             };
             if let Some(report) = report {
-                return report;
+                return Ok(report);
             }
         }
     }

@@ -56,7 +56,13 @@ impl Test {
     }
 
     async fn report(&mut self) -> Option<State> {
-        Some(timeout(MINUTE, self.runs.next_report()).await.ok()?.state())
+        Some(
+            timeout(MINUTE, self.runs.next_report())
+                .await
+                .ok()?
+                .unwrap()
+                .state(),
+        )
     }
 }
 
@@ -81,7 +87,7 @@ async fn a_run_is_reported_as_ended_only_after_its_guard_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_stop_timeout_ends_the_wait_for_a_stuck_run() {
+async fn only_a_stop_timeout_ends_the_wait_of_a_worker_that_leaves() {
     for stop_timeout in [None, Some(MINUTE)] {
         let mut test = Test::new(stop_timeout);
         let (_stuck, slow) = (test.start("stuck").await, test.start("slow").await);
@@ -95,6 +101,26 @@ async fn only_a_stop_timeout_ends_the_wait_for_a_stuck_run() {
         }
         drop(test.runs);
         assert_eq!(test.monitor.state().stuck, ["stuck"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stuck_run_fails_the_worker_only_once_its_item_is_lost() {
+    for is_session_lost in [false, true] {
+        let mut test = Test::new(None);
+        let _guard = test.start("a").await;
+        assert_eq!(test.report().await, Some(State::Ready));
+        test.runs.set_deadline(Instant::now());
+        assert_eq!(test.report().await, None, "an outage ends no worker");
+        let failing = async {
+            if is_session_lost {
+                return test.runs.clear_lost().await;
+            }
+            test.order(Action::Forget, "a");
+            test.runs.next_report().await.map(drop)
+        };
+        let failed = timeout(Duration::ZERO, failing).await.unwrap();
+        assert!(matches!(failed, Err(Error::StopTimeout { keys }) if keys == ["a"]));
     }
 }
 

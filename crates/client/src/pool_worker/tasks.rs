@@ -1,6 +1,6 @@
 //! The tasks of a pool worker's runs. A run has ended once its task and all its guards are gone.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ pub(super) struct Tasks {
     task_runs: BTreeMap<Id, RunId>,
     /// The cancelled runs that are not stuck yet, in the order in which they will be.
     stopping: VecDeque<(Instant, RunId)>,
+    stuck: BTreeSet<RunId>,
     stop_timeout: Option<Duration>,
     monitor: PoolWorkerMonitor,
 }
@@ -41,6 +42,7 @@ impl Tasks {
             tasks: JoinSet::new(),
             task_runs: BTreeMap::new(),
             stopping: VecDeque::new(),
+            stuck: BTreeSet::new(),
             stop_timeout,
             monitor,
         }
@@ -48,6 +50,19 @@ impl Tasks {
 
     pub(super) fn running(&self) -> usize {
         self.live.len()
+    }
+
+    pub(super) fn has_stop_timeout(&self) -> bool {
+        self.stop_timeout.is_some()
+    }
+
+    pub(super) fn stuck(&self) -> impl Iterator<Item = &RunId> {
+        self.stuck.iter()
+    }
+
+    pub(super) fn stop_timeout_error(&self) -> Error {
+        let keys = self.stuck.iter().map(|(key, _)| key.clone()).collect();
+        Error::StopTimeout { keys }
     }
 
     pub(super) fn is_live(&self, id: &RunId) -> bool {
@@ -125,14 +140,13 @@ impl Tasks {
         }
     }
 
-    /// Cancels all runs, and succeeds only once they have ended. Cancel-safe.
-    pub(super) async fn stop_all(&mut self) -> Result<(), Error> {
+    /// Cancels all runs, and succeeds only once they have ended. If it `gives_up`, it fails once only stuck runs remain.
+    /// Cancel-safe.
+    pub(super) async fn stop_all(&mut self, gives_up: bool) -> Result<(), Error> {
         self.cancel_if(|_| true);
         while !self.live.is_empty() {
-            if self.stop_timeout.is_some() && self.stopping.is_empty() {
-                return Err(Error::StopTimeout {
-                    keys: self.monitor.state().stuck,
-                });
+            if gives_up && self.stopping.is_empty() {
+                return Err(self.stop_timeout_error());
             }
             self.advance().await;
         }
@@ -152,7 +166,7 @@ impl Tasks {
             biased;
             Some(exit) = self.tasks.join_next_with_id() => self.on_exit(exit),
             () = next_stuck => {
-                self.stopping.pop_front();
+                self.stuck.extend(self.stopping.pop_front().map(|(_, id)| id));
                 None
             }
         };
@@ -181,6 +195,7 @@ impl Tasks {
         let mut observed = self.monitor.lock();
         observed.running -= 1;
         observed.stuck_at.remove(&id);
+        self.stuck.remove(&id);
         self.live.remove(&id).map(|run| (id, run.error))
     }
 }

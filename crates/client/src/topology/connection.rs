@@ -8,6 +8,7 @@ use quorate_api::v1;
 use quorate_host::{LastReadError, Network, channel_endpoint, connect_lazy_with_keepalive};
 use quorate_types::NodeId;
 use tokio::time::timeout;
+use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
 
 use super::breaker::Breaker;
@@ -95,7 +96,9 @@ impl Connection {
         Box::pin(async move {
             let mut client = v1::cluster_client::ClusterClient::new(transport.clone());
             let opening = async {
-                let request = topology.request_of_process(v1::WatchTopologyRequest { hurried: false });
+                let mut request = topology.request_of_process(v1::WatchTopologyRequest { hurried: false });
+                let dialled = MetadataValue::from_bytes(address.as_bytes());
+                request.metadata_mut().insert_bin("quorate-dialled-bin", dialled);
                 let (headers, mut reports, _) = client.watch_topology(request).await?.into_parts();
                 Ok::<_, Status>((headers, reports.message().await?, reports))
             };
