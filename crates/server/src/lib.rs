@@ -6,6 +6,7 @@
 //!
 //! - `server` accepts connections, and starts and stops everything.
 //! - `preface` detects a connection's HTTP version, and `streams` routes its requests.
+//! - `linger` reads the rest of a request after an early response.
 //! - `audience` separates workers from operators, by the classes of methods in `access`.
 //! - `admission` requires a login at a closed replica, by the same classes.
 //! - `forwarding` passes a call on to the replica that its header names.
@@ -30,6 +31,7 @@ mod http;
 mod keepalive;
 mod lifecycle;
 pub mod limits;
+mod linger;
 mod metrics;
 mod preface;
 mod requests;

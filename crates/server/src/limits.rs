@@ -17,6 +17,10 @@ pub const FORWARDED_WAITING_BYTES_MAX: usize = quorate_types::limits::PROPOSAL_B
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// A client that connects has this long to send the HTTP/2 preface, or to begin an HTTP/1 request.
 pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The rest of an HTTP/2 request that no handler reads is discarded for this long, before its stream is reset.
+pub(crate) const UNREAD_REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The same limit in bytes. It is above the default limit of a request, also in JSON.
+pub(crate) const UNREAD_REQUEST_BYTES_MAX: usize = 4 << 20;
 /// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling
 /// intervals of clients, so that a request rarely races with the close.
 pub const CLIENT_HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);

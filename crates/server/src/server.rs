@@ -35,6 +35,7 @@ use crate::limits::{
     CLIENT_HEADER_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, GOAWAY_AGE_MIN,
     STREAMS_PER_CONNECTION_MAX,
 };
+use crate::linger::Linger;
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
 use crate::streams::ConnectionService;
@@ -294,6 +295,8 @@ impl ConnectionHandler {
             certificate_name,
             open_streams: open_streams.clone(),
             streams_max: self.streams_max as usize,
+            linger: matches!(protocol, Protocol::Http2)
+                .then(|| Linger::new(self.client_tasks.clone(), self.draining.clone())),
         };
         let (ended, recorder) = match protocol {
             Protocol::Http1 => {

@@ -21,6 +21,7 @@ use tonic::body::Body;
 use tower::ServiceExt;
 
 use crate::audience::Entrance;
+use crate::linger::{Linger, LingeringBody};
 use crate::metrics::MeteredRoutes;
 
 /// Routes the requests of a connection, of either HTTP version.
@@ -34,6 +35,8 @@ pub(crate) struct ConnectionService {
     /// Shared with this connection's executor.
     pub(crate) open_streams: TaskTracker,
     pub(crate) streams_max: usize,
+    /// `None` for HTTP/1, which has no resets.
+    pub(crate) linger: Option<Arc<Linger>>,
 }
 
 impl ConnectionService {
@@ -45,8 +48,9 @@ impl ConnectionService {
                 || self.routes.has_method(request.uri().path()))
     }
 
-    fn route(&self, mut request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
+    fn route(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
         let is_grpc = self.is_grpc(&request);
+        let mut request = request.map(|body| LingeringBody::new(body, self.linger.clone()));
         if self.open_streams.len() >= self.streams_max {
             let what = "too many streams on this connection";
             return Box::pin(ready(if is_grpc {

@@ -149,8 +149,7 @@ class Attempts:
         """Does not delay an attempt on another route."""
         if error:
             self._last_error = f": {error.details()}"
-            # HAProxy resets a stream that a replica denies before its request has ended, and grpcio then drops the status.
-            self.needs_login |= error.code() in (StatusCode.UNAUTHENTICATED, StatusCode.CANCELLED)
+            self.needs_login |= error.code() == StatusCode.UNAUTHENTICATED
             node_id, term = (int(trailer(error, name) or 0) for name in ("leader-id", "leader-term"))
             self._topology.follow(LeaderHint(node_id=node_id, address=trailer(error, "leader-address"), term=term))
         # A stream that has lasted is resumed at once.
