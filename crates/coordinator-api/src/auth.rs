@@ -44,6 +44,9 @@ pub trait Authorizer: Send + Sync + 'static {
         needed: Box<dyn Fn() -> Option<Permission> + Send>,
     ) -> BoxFuture<'static, ()>;
 
+    /// Resolves when the caller of an admitted stream no longer has the root role, and needs it.
+    fn revocation_of_root(&self, metadata: &MetadataMap) -> BoxFuture<'static, ()>;
+
     /// Checks that the caller has the root role in the current state.
     fn require_root<'a>(
         &'a self,

@@ -94,6 +94,11 @@ impl ServiceContext {
         checked.map_err(status::unauthorized)
     }
 
+    /// Resolves when [`Self::require_root`] would no longer admit the caller.
+    pub(crate) fn revocation_of_root(&self, metadata: &MetadataMap) -> BoxFuture<'static, ()> {
+        self.authorizer.revocation_of_root(metadata)
+    }
+
     /// Fails with a redirect if another replica leads. Succeeds if this one leads or no leader is known.
     pub(crate) fn check_leader(&self) -> Result<(), Status> {
         match status::redirect(&self.leadership.borrow()) {

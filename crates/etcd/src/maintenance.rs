@@ -16,7 +16,7 @@ use quorate_api::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
-use quorate_kv::{KvAlarm, KvCommand, KvHash, KvReply, KvRequirement};
+use quorate_kv::{KvAlarm, KvAuthError, KvCommand, KvHash, KvReply, KvRequirement};
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_replica::Unavailable;
 use quorate_types::NodeId;
@@ -236,7 +236,16 @@ impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
                 Some((chunk, transfer))
             },
         );
-        Ok(Response::new(Box::pin(chunks)))
+        let (replica, guard) = (self.replica.clone(), self.guard.clone());
+        let credentials = Credentials::of(request.metadata());
+        // An error ends the response.
+        let unless_revoked = move |chunk| match replica.read_stale() {
+            Ok(image) if !guard.remaining_rights(&image, &credentials)(&KvRequirement::Root) => Err(
+                snapshot_error(Denied::NotPermitted(KvAuthError::PermissionDenied)),
+            ),
+            _ => chunk,
+        };
+        Ok(Response::new(Box::pin(chunks.map(unless_revoked))))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> RpcResult<MoveLeaderResponse> {

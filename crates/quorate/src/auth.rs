@@ -6,7 +6,7 @@ use futures_util::TryFutureExt;
 use quorate_coordinator_api::{AuthError, Authorizer, Permission, call_deadline, unauthorized};
 use quorate_etcd::{Denied, Right, TokenChecker};
 use quorate_host::{BoxFuture, CertificateName};
-use quorate_kv::KvAuthError;
+use quorate_kv::{KV_ROOT, KvAuthError};
 use quorate_replica::Replica;
 use quorate_server::Logins;
 use quorate_tls::BuiltInLogin;
@@ -145,6 +145,11 @@ impl Authorizer for EtcdAuthorizer {
         };
         self.tokens
             .revocation(metadata, move || Vec::from_iter(needed().map(right)))
+    }
+
+    fn revocation_of_root(&self, metadata: &MetadataMap) -> BoxFuture<'static, ()> {
+        self.tokens
+            .revocation(metadata, || vec![Right::Role(KV_ROOT.to_owned())])
     }
 
     fn require_root<'a>(

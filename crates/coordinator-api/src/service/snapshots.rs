@@ -6,12 +6,14 @@
 
 use std::sync::Arc;
 
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 use quorate_api::v1;
 use quorate_api::v1::save_snapshot_response::Part;
+use quorate_host::BoxFuture;
 use quorate_replica::{Backup, Unavailable};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::handler::{ResponseStream, RpcResult};
@@ -32,7 +34,11 @@ impl Snapshots {
         }
     }
 
-    async fn begin(&self, deadline: tokio::time::Instant) -> Result<BackupStream, Unavailable> {
+    async fn begin(
+        &self,
+        metadata: &MetadataMap,
+        deadline: tokio::time::Instant,
+    ) -> Result<BackupStream, Unavailable> {
         let overloaded = |_| Unavailable::Overloaded { what: "backups" };
         let permit = Arc::clone(&self.permits)
             .try_acquire_owned()
@@ -42,6 +48,7 @@ impl Snapshots {
             summary: Some(summary(&backup)),
             backup,
             stopping: self.context.shutdown_token().clone(),
+            revoked: self.context.revocation_of_root(metadata),
             finished: false,
             _permit: permit,
         })
@@ -56,7 +63,7 @@ impl v1::snapshots_server::Snapshots for Snapshots {
         let deadline = deadline::for_call(request.metadata());
         self.context.require_root(request.metadata(), deadline).await?;
         self.context.check_leader()?;
-        let backup_stream = self.begin(deadline).await;
+        let backup_stream = self.begin(request.metadata(), deadline).await;
         let backup_stream = backup_stream.map_err(status::unavailable)?;
         // Authentication may have been enabled since the first check, and the backup would then contain the
         // secret that signs login tokens.
@@ -85,6 +92,7 @@ struct BackupStream {
     summary: Option<v1::SnapshotSummary>,
     backup: Backup,
     stopping: CancellationToken,
+    revoked: BoxFuture<'static, ()>,
     finished: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -97,6 +105,10 @@ impl BackupStream {
         if self.stopping.is_cancelled() {
             self.finished = true;
             return Some(Err(status::unavailable(Unavailable::Stopped)));
+        }
+        if (&mut self.revoked).now_or_never().is_some() {
+            self.finished = true;
+            return Some(Err(status::revoked()));
         }
         let part = match self.summary.take() {
             Some(summary) => Part::Summary(summary),

@@ -14,6 +14,7 @@ use quorate_api::{BytesCodec, etcdserverpb as etcd, v1};
 use quorate_client::{Client, Error, PoolWorker, Worker};
 use tokio::task::JoinHandle;
 use tonic::client::Grpc;
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, rpc, with_timeout};
@@ -232,5 +233,52 @@ async fn auth_enable_stops_a_worker_without_a_login_and_costs_one_with_a_login_n
     WAIT.until("the new item has a route", async || routes.get("new").is_some())
         .await;
     assert_eq!(routes.get("k"), Some(owner));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_in_progress_fails_if_its_caller_loses_the_root_role() {
+    let cluster = Cluster::configured(1, |_, builder| builder).await;
+    cluster.wait_until_idle().await;
+    // More than the buffers between the replica and a reader hold.
+    let mut keys = etcd::kv_client::KvClient::new(cluster.channel(0));
+    for key in 0..16_u8 {
+        rpc(keys.put(crate::etcd::put(&key.to_string(), vec![key; 256 << 10]))).await;
+    }
+    add_user(cluster.channel(0), "admin", Type::Read, &[]).await;
+    let mut auth = AuthClient::new(cluster.channel(0));
+    let (user, role) = (|| "admin".to_owned(), || "root".to_owned());
+    let grant = etcd::AuthUserGrantRoleRequest {
+        user: user(),
+        role: role(),
+    };
+    rpc(auth.user_grant_role(grant)).await;
+    enable_auth(&cluster).await;
+    let (admin, root) = (
+        log_in(&cluster, 0, "admin").await,
+        log_in(&cluster, 0, "root").await,
+    );
+
+    let endpoint = Channel::from_shared(format!("http://{}", cluster.members[0].client_address)).unwrap();
+    let channel = endpoint.initial_stream_window_size(64 << 10).connect_lazy();
+    let mut backups = Vec::new();
+    for path in ["/quorate.v1.Snapshots/Save", "/etcdserverpb.Maintenance/Snapshot"] {
+        for (token, completes) in [(&admin, false), (&root, true)] {
+            let mut client = Grpc::new(channel.clone());
+            client.ready().await.unwrap();
+            let (request, codec) = (with_token(token, Bytes::new()), BytesCodec::<Bytes>(Ok));
+            let chunks = rpc(client.server_streaming(request, path.parse().unwrap(), codec)).await;
+            backups.push((path, chunks, completes));
+        }
+    }
+    let revoke = etcd::AuthUserRevokeRoleRequest {
+        name: user(),
+        role: role(),
+    };
+    rpc(auth.user_revoke_role(with_token(&root, revoke))).await;
+    for (path, chunks, completes) in backups {
+        let chunks: Vec<_> = with_timeout(chunks.collect()).await;
+        assert_eq!(chunks.iter().all(Result::is_ok), completes, "{path}");
+    }
     cluster.stop().await;
 }
