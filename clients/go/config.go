@@ -18,6 +18,7 @@ type Config struct {
 	TLS *tls.Config
 	// User logs in with Password, or with the content of PasswordFile, which is read again when the cluster rejects the
 	// password. If the connection has logged in before, its calls and workers then wait for the right one.
+	// A built-in login follows its file within seconds.
 	User, Password, PasswordFile string
 	// RequestIDs gives each unary call to your own services a request id, so that it is resent even if its outcome is
 	// unknown. Set it only if each method stores its response under that id or is safe to repeat.

@@ -68,6 +68,7 @@ func newConn(config Config, transport credentials.TransportCredentials) (*Conn, 
 	}
 	if config.User != "" {
 		spawn(&c.topology.watchers, func() { c.login.keepFresh(c.topology) })
+		spawn(&c.topology.watchers, func() { c.login.followPasswordFile(c.topology) })
 	}
 	return c, nil
 }

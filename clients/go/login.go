@@ -38,27 +38,45 @@ func (l *login) token() string {
 	return token
 }
 
-// renew replaces the stale token, unless another call already has. Only the code Unauthenticated is final.
-func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) error {
+func (l *login) lock(ctx context.Context) bool {
 	select {
 	case l.busy <- struct{}{}:
-		defer func() { <-l.busy }()
+		return true
 	case <-ctx.Done():
+		return false
+	}
+}
+
+func (l *login) unlock() { <-l.busy }
+
+func (l *login) isBuiltIn() bool {
+	return l.config.User == "quorate-worker" || l.config.User == "quorate-operator"
+}
+
+func (l *login) requestToken(ctx context.Context, conn *grpc.ClientConn, password string) (string, error) {
+	request, response := &wire.AuthenticateRequest{Name: l.config.User, Password: password}, &wire.AuthenticateResponse{}
+	err := conn.Invoke(ctx, "/etcdserverpb.Auth/Authenticate", request, response)
+	return response.Token, err
+}
+
+// renew replaces the stale token, unless another call already has. Only the code Unauthenticated is final.
+func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) error {
+	if !l.lock(ctx) {
 		return ctx.Err()
 	}
+	defer l.unlock()
 	if l.token() != stale {
 		return nil
 	}
 	for l.hasPasswordToTry() {
-		request, response := &wire.AuthenticateRequest{Name: l.config.User, Password: l.password}, &wire.AuthenticateResponse{}
-		err := conn.Invoke(ctx, "/etcdserverpb.Auth/Authenticate", request, response)
+		token, err := l.requestToken(ctx, conn, l.password)
 		switch result := status.Convert(err); {
 		// "auth: " is for a user without a password.
 		case result.Code() == codes.InvalidArgument || strings.HasPrefix(result.Message(), "auth: "):
 			l.onRejected()
 		// FailedPrecondition: authentication is off.
 		case err == nil || result.Code() == codes.FailedPrecondition:
-			l.latest.Store(response.Token)
+			l.latest.Store(token)
 			l.hasLoggedIn, l.pause = l.hasLoggedIn || err == nil, 0
 			return nil
 		default:
@@ -78,14 +96,19 @@ func (l *login) hasPasswordToTry() bool {
 	if l.pausedUntil.IsZero() {
 		return true
 	}
-	// A file that is being replaced can be missing or empty.
-	if password, err := l.config.password(); err == nil && password != "" && password != l.password {
+	if password, isNew := l.readPassword(); isNew {
 		l.password = password
 	} else if time.Now().Before(l.pausedUntil) {
 		return false
 	}
 	l.pausedUntil = time.Time{}
 	return true
+}
+
+func (l *login) readPassword() (password string, isNew bool) {
+	password, err := l.config.password()
+	// A file that is being replaced can be missing or empty.
+	return password, err == nil && password != "" && password != l.password
 }
 
 // onRejected does not let the pause grow at startup, where a program may be waiting for its user to be added.
@@ -131,4 +154,37 @@ func (l *login) exchange(t *topology, old string) time.Duration {
 	}
 	l.latest.CompareAndSwap(old, value(trailer, "quorate-token"))
 	return time.Duration(ttl) * time.Millisecond / renewalsPerTTL
+}
+
+// followPasswordFile replaces the token before a rotation of the secret revokes it.
+func (l *login) followPasswordFile(t *topology) {
+	// Only a built-in login has two valid passwords at once, and a try costs it no hash.
+	for l.isBuiltIn() && l.config.PasswordFile != "" && t.ctx.Err() == nil {
+		sleep(t.ctx, jitter(passwordPoll), nil)
+		l.switchPassword(t)
+	}
+}
+
+// switchPassword changes nothing unless the cluster accepts a new password from the file.
+func (l *login) switchPassword(t *topology) {
+	ctx, cancel := context.WithTimeout(t.ctx, tokenRetry)
+	defer cancel()
+	if l.token() == "" || !l.lock(ctx) {
+		return
+	}
+	password, isNew := l.readPassword()
+	l.unlock()
+	if !isNew {
+		return
+	}
+	route := t.wait(ctx)
+	if route == nil {
+		return
+	}
+	defer context.AfterFunc(route.ctx, cancel)()
+	if token, err := l.requestToken(ctx, route.conn, password); err == nil && l.lock(ctx) {
+		l.latest.Store(token)
+		l.password, l.pausedUntil, l.pause = password, time.Time{}, 0
+		l.unlock()
+	}
 }

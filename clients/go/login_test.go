@@ -73,3 +73,21 @@ func TestARejectedLoginIsFinalAtStartupAndWithoutAFile(t *testing.T) {
 	fixed.logIn("old", "old")
 	equal(t, fixed.logIn("new", "old"), codes.Unauthenticated)
 }
+
+func TestABuiltInLoginTakesANewPasswordBeforeARejection(t *testing.T) {
+	file := passwordFile(t)
+	f := newFake(t, Config{User: "quorate-worker", PasswordFile: file})
+	f.logIn("old", "old")
+	write(t, file, "new")
+	f.at(1).fail(codes.InvalidArgument, "")
+	arrival, request := f.at(1), &wire.AuthenticateRequest{}
+	equal(t, f.conn.login.token(), "old")
+	equal(t, arrival.RecvMsg(request), nil)
+	equal(t, request.Password, "new")
+	arrival.respond(&wire.AuthenticateResponse{Token: "new"})
+	for f.conn.login.token() != "new" {
+		equal(t, f.ctx.Err(), nil)
+		time.Sleep(time.Millisecond)
+	}
+	equal(t, f.logIn("new", "new"), codes.OK)
+}

@@ -27,6 +27,7 @@ const (
 	openTimeout     = 12 * time.Second
 	tokenFirst      = time.Second
 	tokenRetry      = 10 * time.Second
+	passwordPoll    = 2 * time.Second
 	loginPauseMin   = time.Second
 	loginPauseMax   = 30 * time.Second
 	reopenMax       = 500 * time.Millisecond

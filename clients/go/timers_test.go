@@ -33,6 +33,7 @@ func TestTheTimersAreThoseOfTheManual(t *testing.T) {
 		"open_timeout":     openTimeout,
 		"token_first":      tokenFirst,
 		"token_retry":      tokenRetry,
+		"password_poll":    passwordPoll,
 		"login_pause_min":  loginPauseMin,
 		"login_pause_max":  loginPauseMax,
 		"redial_hidden":    fmt.Sprint(redialHidden.Seconds(), "s"),

@@ -276,6 +276,8 @@ def test_the_secret_is_replaced_while_workers_take_items(built: Built, tmp_path:
             pool.settle(**{language: count})
             assert [event.what for event in pool.events] == count * ["start"]
         assert role_starts(cluster) == 1 and "released the role" not in cluster.log("role")
+        # Every client had left its old password before step 3.
+        assert not any("failed login" in cluster.log(name) for name in cluster.members)
         for old in old_logins:
             assert "wrong user name or password" in run(f"! quorate role list --user {old} 2>&1")
 

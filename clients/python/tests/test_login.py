@@ -1,6 +1,7 @@
 """A password that changes in the cluster and in its file."""
 
 import asyncio
+import contextlib
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -72,3 +73,34 @@ def test_a_rejection_is_final_at_startup_and_without_a_file(file: Path) -> None:
     log_in(fixed, "old")
     for token in (starting, fixed):
         assert log_in(token, "new") == (Code.UNAUTHENTICATED, ["old"])
+
+
+@pytest.mark.parametrize(("user", "want"), [("quorate-worker", ["old", "typo", "new"]), ("u", ["old"])])
+def test_only_a_built_in_login_takes_a_new_password_before_a_rejection(
+    file: Path, monkeypatch: pytest.MonkeyPatch, user: str, want: list[str]
+) -> None:
+    monkeypatch.setattr(login.timers, "PASSWORD_POLL", 0)
+    token, sent = Token(Login(user, password_file=file)), []
+
+    async def authenticate(request: AuthenticateRequest) -> AuthenticateResponse:
+        sent.append(request.password)
+        if request.password == "typo":
+            assert token.value == "old"
+            file.write_text("new")
+            raise rpc_error(Code.INVALID_ARGUMENT, "not-executed", "wrong")
+        return AuthenticateResponse(token=request.password)
+
+    async def run() -> None:
+        channel: Any = SimpleNamespace(unary_unary=lambda *_: authenticate)
+        route = SimpleNamespace(channel=channel, guard=contextlib.nullcontext)
+        topology: Any = SimpleNamespace(wait_for_leader=lambda: asyncio.sleep(0, route))
+        monkeypatch.setattr(token, "_keep_exchanging", lambda _: asyncio.Event().wait())
+        await token.renew(channel, "")
+        file.write_text("typo")
+        following = asyncio.create_task(token.keep_fresh(topology))
+        for _ in range(50):
+            await asyncio.sleep(0)
+        assert following.cancel()
+
+    asyncio.run(run())
+    assert (sent, token.value) == (want, want[-1])

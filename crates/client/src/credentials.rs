@@ -4,6 +4,9 @@ use std::env::{self, VarError};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use quorate_api::etcdserverpb::AuthenticateRequest;
+use quorate_tls::BuiltInLogin;
+
 use crate::error::Error;
 
 const USER_VARIABLE: &str = "QUORATE_USER";
@@ -45,7 +48,7 @@ impl Credentials {
     /// Parses `name:password`, or `name` together with a file that holds the password. The password may
     /// contain colons. The file is UTF-8, or UTF-16 with a byte order mark, and its trailing line endings are
     /// ignored. A client rereads the file when the cluster rejects the password. If it has logged in before, its
-    /// calls and sessions then wait for the right one.
+    /// calls and sessions then wait for the right one. A built-in login follows its file within seconds.
     ///
     /// Fails with [`Error::Invalid`] if the name or password is missing, the password is given twice, or the
     /// file is unreadable. No error contains the password.
@@ -71,6 +74,17 @@ impl Credentials {
             password_file: password_file.filter(|file| file.is_file()).map(Path::to_owned),
             ..Self::new(name, password)
         })
+    }
+
+    pub(crate) fn request(&self) -> AuthenticateRequest {
+        AuthenticateRequest {
+            name: self.name.clone(),
+            password: self.password.clone(),
+        }
+    }
+
+    pub(crate) fn is_built_in(&self) -> bool {
+        BuiltInLogin::named(&self.name).is_some()
     }
 
     pub(crate) fn can_reload(&self) -> bool {

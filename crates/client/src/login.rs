@@ -45,11 +45,7 @@ impl Login {
     pub(crate) fn new(credentials: Credentials) -> Self {
         Self {
             token: Mutex::new(None),
-            state: tokio::sync::Mutex::new(State {
-                credentials,
-                paused_until: None,
-                pause: Duration::ZERO,
-            }),
+            state: tokio::sync::Mutex::new(State::new(credentials)),
         }
     }
 
@@ -78,11 +74,7 @@ impl Login {
         }
         let has_logged_in = sent.is_some();
         while state.has_password_to_try() {
-            let request = AuthenticateRequest {
-                name: state.credentials.name.clone(),
-                password: state.credentials.password.clone(),
-            };
-            let response = authenticate(request).await;
+            let response = authenticate(state.credentials.request()).await;
             match response.map(|token| HeaderValue::from_str(&token)) {
                 Ok(Ok(mut token)) => {
                     token.set_sensitive(true);
@@ -98,12 +90,40 @@ impl Login {
         state.rejection_status(has_logged_in)
     }
 
+    /// Whether a new password in the file is used before the old one is rejected. Only a built-in login has two valid
+    /// passwords at once, during a rotation of the secret, and a try costs it no hash.
+    pub(crate) async fn follows_file(&self) -> bool {
+        let state = self.state.lock().await;
+        state.credentials.is_built_in() && state.credentials.can_reload()
+    }
+
+    /// The credentials with the file's password, if the client has logged in with another.
+    pub(crate) async fn changed_credentials(&self) -> Option<Credentials> {
+        let mut credentials = self.state.lock().await.credentials.clone();
+        (self.token().is_some() && credentials.reload()).then_some(credentials)
+    }
+
+    /// Takes `credentials`, and the `token` that the cluster has issued for them.
+    pub(crate) async fn switch_to(&self, credentials: Credentials, mut token: HeaderValue) {
+        *self.state.lock().await = State::new(credentials);
+        token.set_sensitive(true);
+        *self.stored_token() = Some(token);
+    }
+
     fn stored_token(&self) -> MutexGuard<'_, Option<HeaderValue>> {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
+    fn new(credentials: Credentials) -> Self {
+        Self {
+            credentials,
+            paused_until: None,
+            pause: Duration::ZERO,
+        }
+    }
+
     /// Reads the file only after a rejection, so that an operator can update it before the cluster.
     fn has_password_to_try(&mut self) -> bool {
         self.paused_until

@@ -110,3 +110,23 @@ async fn a_rejection_is_final_at_startup_and_without_a_file() {
         assert_eq!(site.log_in(login).await, "final []");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_built_in_login_takes_a_new_password_before_a_rejection() {
+    let site = Site::new("built-in");
+    assert!(!site.client().follows_file().await);
+    let login = Login::new(Credentials::parse("quorate-worker", Some(&site.file)).unwrap());
+    assert!(login.follows_file().await);
+    site.log_in(&login).await;
+    assert_eq!(login.changed_credentials().await, None);
+
+    fs::write(&site.file, "new").unwrap();
+    let changed = login.changed_credentials().await.unwrap();
+    assert_eq!(site.log_in(&login).await, r#"accepted ["old"]"#);
+    site.change_password();
+    let token = HeaderValue::from_static("of the new password");
+    login.switch_to(changed, token.clone()).await;
+    assert_eq!(login.token(), Some(token));
+    assert_eq!(login.changed_credentials().await, None);
+    assert_eq!(site.log_in(&login).await, r#"accepted ["new"]"#);
+}

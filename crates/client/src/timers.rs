@@ -29,6 +29,7 @@ pub(crate) const REOPEN_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) const TOKEN_FIRST: Duration = Duration::from_secs(1);
 pub(crate) const TOKEN_RETRY: Duration = Duration::from_secs(10);
+pub(crate) const PASSWORD_POLL: Duration = Duration::from_secs(2);
 pub(crate) const LOGIN_PAUSE_MIN: Duration = Duration::from_secs(1);
 pub(crate) const LOGIN_PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -98,6 +99,7 @@ mod tests {
             ("reopen_max", REOPEN_MAX),
             ("token_first", TOKEN_FIRST),
             ("token_retry", TOKEN_RETRY),
+            ("password_poll", PASSWORD_POLL),
             ("login_pause_min", LOGIN_PAUSE_MIN),
             ("login_pause_max", LOGIN_PAUSE_MAX),
             ("keepalive", keepalive(TTL)),

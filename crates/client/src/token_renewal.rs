@@ -1,9 +1,10 @@
 //! Exchanges the token for a new one before it expires.
 //!
 //! A use extends a token only at one replica. So an old token would need a login, and a password hash, in a failover.
-//! For the same reason, a token that a change of password has made invalid is replaced by a login here.
+//! For the same reason, a token that a change of password has made invalid is replaced by a login here, and so is
+//! one that the last step of a rotation of the secret will revoke.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::time::Duration;
 
 use quorate_host::entropy;
@@ -12,9 +13,10 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderValue, Request};
 
-use crate::call::{Router, Target};
+use crate::call::{AttemptResult, Router, Target};
+use crate::credentials::Credentials;
 use crate::login::Login;
-use crate::timers::{TOKEN_FIRST, TOKEN_RETRY, jittered};
+use crate::timers::{PASSWORD_POLL, TOKEN_FIRST, TOKEN_RETRY, jittered};
 use crate::topology::{Topology, wait_until_closed};
 
 const RENEWALS_PER_TTL: u32 = 3;
@@ -39,6 +41,32 @@ pub(crate) async fn keep_token_fresh(topology: &Topology) {
         biased;
         () = wait_until_closed(&mut views) => {}
         () = renewing => {}
+        () = Box::pin(follow_password_file(topology, login)) => {}
+    }
+}
+
+/// Never returns. Until the cluster accepts the file's password, the client keeps its old one and its token.
+async fn follow_password_file(topology: &Topology, login: &Login) {
+    if !login.follows_file().await {
+        return pending().await;
+    }
+    loop {
+        sleep(jittered(PASSWORD_POLL, entropy::random_fraction())).await;
+        if let Some(credentials) = login.changed_credentials().await
+            && let Ok(Some(token)) = timeout(TOKEN_RETRY, request_token(topology, &credentials)).await
+        {
+            login.switch_to(credentials, token).await;
+        }
+    }
+}
+
+async fn request_token(topology: &Topology, credentials: &Credentials) -> Option<HeaderValue> {
+    let mut router = Router::new(topology, Target::Leader).safe_to_resend();
+    let route = router.next_route().await?;
+    let logging_in = Box::pin(route.transport.clone().request_token(credentials.request()));
+    match router.run_attempt(&route, logging_in).await {
+        AttemptResult::Completed(token) => HeaderValue::from_str(&token.ok()?).ok(),
+        AttemptResult::Superseded | AttemptResult::Closed => None,
     }
 }
 

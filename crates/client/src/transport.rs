@@ -74,6 +74,11 @@ impl Transport {
             .await
     }
 
+    /// Logs in over this connection, and leaves the client's token as it is.
+    pub(crate) async fn request_token(self, request: AuthenticateRequest) -> Result<String, Status> {
+        authenticate(Self { login: None, ..self }, request).await
+    }
+
     fn send(
         &mut self,
         mut request: http::Request<Body>,

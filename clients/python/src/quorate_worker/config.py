@@ -31,6 +31,7 @@ class Login:
     """A user with a password, or with a file that is read again when the cluster rejects the password.
 
     If a channel with a file has logged in before, its calls and workers then wait for the right password.
+    A built-in login follows its file within seconds.
     """
 
     user: str

@@ -17,6 +17,7 @@ from .waiting import jitter
 
 log = logging.getLogger(__name__)
 RENEWALS_PER_TTL = 3
+BUILT_IN_LOGINS = ("quorate-worker", "quorate-operator")
 
 
 class Token:
@@ -32,16 +33,12 @@ class Token:
 
     async def renew(self, channel: grpc.aio.Channel, stale: str) -> None:
         """Replaces the stale token, unless another call already has. Only the code UNAUTHENTICATED is final."""
-        authenticate = channel.unary_unary(
-            "/etcdserverpb.Auth/Authenticate", AuthenticateRequest.SerializeToString, AuthenticateResponse.FromString
-        )
         async with self._renewing:
             if self.value != stale:
                 return
             while self._has_password_to_try():
                 try:
-                    request = AuthenticateRequest(name=self._login.user, password=self._password)
-                    self.value = (await authenticate(request)).token
+                    self.value = await self._request_token(channel, self._password)
                     self._has_logged_in, self._pause = True, 0
                     return
                 except grpc.aio.AioRpcError as error:
@@ -58,13 +55,23 @@ class Token:
         code = StatusCode.UNAVAILABLE if may_wait else StatusCode.UNAUTHENTICATED
         raise rpc_error(code, "not-executed", f"cannot log in as {self._login.user!r}: wrong user name or password")
 
+    async def _request_token(self, channel: grpc.aio.Channel, password: str) -> str:
+        authenticate = channel.unary_unary(
+            "/etcdserverpb.Auth/Authenticate", AuthenticateRequest.SerializeToString, AuthenticateResponse.FromString
+        )
+        response: AuthenticateResponse = await authenticate(AuthenticateRequest(name=self._login.user, password=password))
+        return response.token
+
+    def _read_password(self) -> str:
+        # A file that is being replaced can be missing, empty or cut within a character.
+        with contextlib.suppress(OSError, ValueError):
+            return self._login.current_password() or self._password
+        return self._password
+
     def _has_password_to_try(self) -> bool:
         """Reads the file only after a rejection, so that an operator can update it before the cluster."""
         if self._paused_until is not None:
-            rejected = self._password
-            # A file that is being replaced can be missing, empty or cut within a character.
-            with contextlib.suppress(OSError, ValueError):
-                self._password = self._login.current_password() or rejected
+            rejected, self._password = self._password, self._read_password()
             if self._password != rejected or time.monotonic() >= self._paused_until:
                 self._paused_until = None
         return self._paused_until is None
@@ -77,6 +84,25 @@ class Token:
         self._paused_until = time.monotonic() + jitter(max(self._pause, timers.LOGIN_PAUSE_MIN))
 
     async def keep_fresh(self, topology: Topology) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._keep_exchanging(topology))
+            # Only a built-in login has two valid passwords at once, and a try costs it no hash.
+            if self._login.user in BUILT_IN_LOGINS and self._login.password_file:
+                tasks.create_task(self._follow_password_file(topology))
+
+    async def _follow_password_file(self, topology: Topology) -> None:
+        """Replaces the token before a rotation of the secret revokes it. A rejected password changes nothing."""
+        while True:
+            await asyncio.sleep(jitter(timers.PASSWORD_POLL))
+            if self.value and (password := self._read_password()) != self._password:
+                route = await topology.wait_for_leader()
+                with contextlib.suppress(grpc.aio.AioRpcError, TimeoutError):
+                    async with asyncio.timeout(timers.TOKEN_RETRY), route.guard():
+                        token = await self._request_token(route.channel, password)
+                    async with self._renewing:
+                        self.value, self._password, self._paused_until, self._pause = token, password, None, 0
+
+    async def _keep_exchanging(self, topology: Topology) -> None:
         """Exchanges the token before it expires. A use extends it only at one replica, and not at the next leader."""
         pause: float = timers.TOKEN_FIRST
         while True:
