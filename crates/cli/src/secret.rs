@@ -25,6 +25,13 @@ Examples:
   export QUORATE_USER=$(quorate secret login worker --secret-file quorate.secret)
   export ETCDCTL_USER=$(quorate secret login operator --secret-file quorate.secret)";
 
+const PASSWORD_HELP: &str = "\
+Of several secrets, the first is used.
+
+Example:
+  (umask 077; quorate secret password worker --secret-file quorate.secret > worker.password)
+  export QUORATE_USER=quorate-worker QUORATE_PASSWORD_FILE=worker.password";
+
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -41,13 +48,19 @@ enum Command {
     },
     /// Print a built-in login as NAME:PASSWORD
     #[command(after_help = LOGIN_HELP)]
-    Login {
-        /// Whose login to print
-        login: Login,
-        /// The cluster's secret. QUORATE_SECRET_FILE or QUORATE_SECRET also sets this
-        #[arg(long, value_name = "FILE")]
-        secret_file: Option<PathBuf>,
-    },
+    Login(LoginArguments),
+    /// Print only the password of a built-in login, for a password file
+    #[command(after_help = PASSWORD_HELP)]
+    Password(LoginArguments),
+}
+
+#[derive(Debug, Args)]
+struct LoginArguments {
+    /// Which login to print
+    login: Login,
+    /// The cluster's secret. QUORATE_SECRET_FILE or QUORATE_SECRET also sets this
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -61,19 +74,26 @@ enum Login {
 pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::Create { file } => create(&file),
-        Command::Login { login, secret_file } => print_login(login, secret_file),
+        Command::Login(arguments) => {
+            let (name, password) = name_and_password(arguments)?;
+            write(&format!("{name}:{password}\n"))
+        }
+        Command::Password(arguments) => {
+            let (_, password) = name_and_password(arguments)?;
+            write(&format!("{password}\n"))
+        }
     }
 }
 
-fn print_login(login: Login, secret_file: Option<PathBuf>) -> Result<(), Failure> {
-    let login = match login {
+fn name_and_password(arguments: LoginArguments) -> Result<(&'static str, String), Failure> {
+    let login = match arguments.login {
         Login::Worker => BuiltInLogin::Worker,
         Login::Operator => BuiltInLogin::Operator,
     };
-    let password = built_in_password(secret_file, login)?.ok_or_else(|| {
+    let password = built_in_password(arguments.secret_file, login)?.ok_or_else(|| {
         Failure::Usage("a login derives from the cluster's secret; give it with --secret-file, QUORATE_SECRET_FILE or QUORATE_SECRET".to_owned())
     })?;
-    write(&format!("{}:{password}\n", login.name()))
+    Ok((login.name(), password))
 }
 
 fn create(path: &Path) -> Result<(), Failure> {
