@@ -88,7 +88,11 @@ func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) 
 	if l.hasLoggedIn && l.config.PasswordFile != "" {
 		code = codes.Unavailable
 	}
-	return status.Errorf(code, "cannot log in as %q: wrong user name or password", l.config.User)
+	remedy := "a stored user needs its current password, and authentication must be on"
+	if l.isBuiltIn() {
+		remedy = "use what `quorate secret password " + strings.TrimPrefix(l.config.User, "quorate-") + "` prints for this cluster's secret"
+	}
+	return status.Errorf(code, "cannot log in as %q: wrong user name or password; %s", l.config.User, remedy)
 }
 
 // hasPasswordToTry reads the file only after a rejection, so that an operator can update it before the cluster.

@@ -82,7 +82,12 @@ def test_a_worker_notices_a_new_password_before_the_next_failover(pool, cluster,
 
 
 @pytest.mark.parametrize(
-    ("login", "message"), [({"QUORATE_USER": "worker:wrong"}, "wrong user name or password"), ({}, "needs a login")]
+    ("login", "message"),
+    [
+        ({"QUORATE_USER": "worker:wrong"}, "wrong user name or password; a stored user needs"),
+        ({"QUORATE_USER": "quorate-worker:wrong"}, "`quorate secret password worker`"),
+        ({}, "needs a login; set QUORATE_USER"),
+    ],
 )
 def test_a_rejected_login_is_final_at_startup(pool, cluster, login, message):
     worker = pool.start("one", stderr=subprocess.PIPE, **login, **cluster.tls)

@@ -145,7 +145,14 @@ impl State {
     /// Final without a file, because only a restart can then give the program another password.
     fn rejection_status(&self, has_logged_in: bool) -> Status {
         let name = &self.credentials.name;
-        let message = format!("cannot log in as {name:?}: wrong user name or password");
+        let remedy = match self.credentials.is_built_in() {
+            true => format!(
+                "use what `quorate secret password {}` prints for this cluster's secret",
+                name.trim_start_matches("quorate-")
+            ),
+            false => "a stored user needs its current password, and authentication must be on".to_owned(),
+        };
+        let message = format!("cannot log in as {name:?}: wrong user name or password; {remedy}");
         if has_logged_in && self.credentials.can_reload() {
             let kind = Kind::Overloaded(v1::Overloaded {
                 retry_after_ms: REREAD_AFTER_MS,

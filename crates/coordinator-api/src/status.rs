@@ -45,9 +45,14 @@ pub fn unauthorized(error: AuthError) -> Status {
     let (code, message) = match error {
         AuthError::NoToken => (
             Code::Unauthenticated,
-            "this request needs a login: an etcd user's if authentication is enabled, or one that `quorate secret login` prints",
+            "this request needs a login; set QUORATE_USER to the NAME:PASSWORD that `quorate secret login worker` prints, or \
+             to an etcd user's while authentication is on; a program reads that variable with Credentials::from_env (Rust), \
+             LeaderChannel.from_env (Python) or NewConnFromEnv (Go)",
         ),
-        AuthError::InvalidToken => (Code::Unauthenticated, "the token is invalid or has expired"),
+        AuthError::InvalidToken => (
+            Code::Unauthenticated,
+            "the token is invalid or has expired; log in again",
+        ),
         AuthError::NotPermitted => (
             Code::PermissionDenied,
             "this request needs the root role, or the login that `quorate secret login operator` prints",

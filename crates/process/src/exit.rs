@@ -66,15 +66,30 @@ impl From<Error> for Failure {
                     "{message}{cause}; check that --seeds lists Quorate replicas of this version"
                 ))
             }
-            // The client port of a replica with that setting denies every user.
-            Error::Denied { .. } if message.contains("operator_address") => {
-                Self::Failed(format!("{message} in --seeds or QUORATE_SEEDS"))
-            }
-            Error::Denied { .. } => Self::Failed(format!(
-                "{message}; check --user or QUORATE_USER, or --secret-file"
-            )),
+            Error::Denied { .. } => Self::Failed(denial_with_flags(&message)),
             _ => Self::Failed(message),
         }
+    }
+}
+
+/// A denial names the remedy for a program. This names that for a command.
+fn denial_with_flags(message: &str) -> String {
+    let (cause, remedy) = message.split_once("; ").unwrap_or((message, ""));
+    if remedy.contains("operator_address") {
+        // The client port of a replica with that setting denies every user.
+        format!("{message} in --seeds or QUORATE_SEEDS")
+    } else if cause.ends_with("needs a login") {
+        format!(
+            "{cause}; give the cluster's secret with --secret-file or QUORATE_SECRET_FILE, or a login with --user or \
+             QUORATE_USER"
+        )
+    } else if remedy.contains("quorate secret password") {
+        format!(
+            "{cause}, because the secret is wrong or outdated; give the replicas' secret with --secret-file or \
+             QUORATE_SECRET_FILE, or its `quorate secret login` with --user or QUORATE_USER, which take precedence"
+        )
+    } else {
+        format!("{message}; check --user or QUORATE_USER, or --secret-file")
     }
 }
 

@@ -53,7 +53,10 @@ class Token:
         # Without a file, only a restart can give the program another password.
         may_wait = self._has_logged_in and self._login.password_file
         code = StatusCode.UNAVAILABLE if may_wait else StatusCode.UNAUTHENTICATED
-        raise rpc_error(code, "not-executed", f"cannot log in as {self._login.user!r}: wrong user name or password")
+        user, remedy = self._login.user, "a stored user needs its current password, and authentication must be on"
+        if user in BUILT_IN_LOGINS:
+            remedy = f"use what `quorate secret password {user.removeprefix('quorate-')}` prints for this cluster's secret"
+        raise rpc_error(code, "not-executed", f"cannot log in as {user!r}: wrong user name or password; {remedy}")
 
     async def _request_token(self, channel: grpc.aio.Channel, password: str) -> str:
         authenticate = channel.unary_unary(

@@ -42,7 +42,11 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
     let save = ["snapshot", "save", backup.to_str().unwrap(), "--force"];
 
     let failures: [(&[&str], i32, &str); 4] = [
-        (&[], 1, "`quorate secret login` prints; check --user"),
+        (
+            &[],
+            1,
+            "needs a login; give the cluster's secret with --secret-file",
+        ),
         (&["--user", "root:guess"], 1, "wrong user name or password"),
         (&["--user", "root"], 2, "--user: no password"),
         (&["--password-file", file], 2, "--password-file needs --user"),
@@ -161,6 +165,11 @@ async fn a_command_logs_in_with_the_secret_unless_it_has_a_user() {
         command.env(name, value);
         assert_eq!(run(command).code, Some(0), "{name}");
     }
+
+    let mut command = cluster.command(&put(&[]));
+    command.env("QUORATE_SECRET", SECRET.repeat(2));
+    let error = run(command).err;
+    assert!(error.contains("the secret is wrong"), "{error}");
 
     let login = |name| run_quorate(&[&["secret", "login", name][..], &secret].concat()).out;
     let (worker, operator) = (login("worker"), login("operator"));

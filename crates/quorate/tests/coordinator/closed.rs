@@ -139,7 +139,7 @@ async fn clients_log_in_by_themselves_and_the_pages_show_no_names() {
     let anonymous = cluster.client().with_deadline(LONG_TIMEOUT);
     assert_denied(
         anonymous.pool("hidden-pool").routes().await,
-        "`quorate secret login`",
+        "set QUORATE_USER to the NAME:PASSWORD that `quorate secret login worker` prints",
     );
     assert_denied(
         worker.pool("hidden-pool").delete("k").await,
