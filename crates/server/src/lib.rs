@@ -34,6 +34,7 @@ pub mod limits;
 mod linger;
 mod metrics;
 mod preface;
+mod remedy;
 mod requests;
 mod server;
 pub mod status_message;

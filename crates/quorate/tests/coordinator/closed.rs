@@ -14,12 +14,14 @@ use quorate_api::v1;
 use quorate_api::v1::root_client::RootClient;
 use quorate_client::{Client, Worker};
 use quorate_tls::Secrets;
+use serde_json::json;
 use tempfile::NamedTempFile;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, database, receive, rpc, trailer, with_timeout};
 use crate::etcd;
+use crate::gateway::{post, post_raw};
 use crate::http::get;
 use crate::login::{Admin, PASSWORD, assert_denied, client_as, enable_auth_at, log_in, with_token};
 
@@ -287,5 +289,45 @@ async fn a_closed_replica_forwards_no_stranger_to_an_open_one_and_logs_in_withou
         .list_databases(v1::ListDatabasesRequest::default())
         .await
         .unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_json_gateway_names_the_remedy_beside_the_text_of_etcd() {
+    let cluster = start(1, |builder| builder).await;
+    let address = &cluster.members[0].client_address;
+    let header_of = async |name: &str| {
+        let login = json!({ "name": name, "password": password(SECRET, name) });
+        let response = post(address, "auth/authenticate", login).await;
+        format!("Authorization: {}\r\n", response["token"].as_str().unwrap())
+    };
+    let (worker, operator) = (header_of(WORKER).await, header_of(OPERATOR).await);
+    let body = json!({ "key": "aw==", "name": OPERATOR, "password": "wrong" }).to_string();
+    for (path, header, error, remedy) in [
+        ("kv/range", "", "user name is empty", "/v3/auth/authenticate"),
+        (
+            "kv/range",
+            worker.as_str(),
+            "permission denied",
+            "`quorate secret login operator`",
+        ),
+        (
+            "kv/range",
+            "Authorization: x\r\n",
+            "invalid auth token",
+            "log in again",
+        ),
+        (
+            "auth/authenticate",
+            "",
+            "authentication failed, invalid user ID or password",
+            "`quorate secret password`",
+        ),
+    ] {
+        let (_, denial) = post_raw(address, path, header, &body).await;
+        assert_eq!(denial["error"], format!("etcdserver: {error}"));
+        assert!(denial["remedy"].as_str().unwrap().contains(remedy), "{denial}");
+    }
+    assert_eq!(post_raw(address, "kv/range", &operator, &body).await.0, 200);
     cluster.stop().await;
 }

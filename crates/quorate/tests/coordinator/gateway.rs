@@ -13,7 +13,7 @@ use crate::etcd;
 use crate::http::{get, send_request};
 
 /// Sends a POST with extra headers. Uses HTTP/1.0, so that the response is not chunked.
-async fn post_raw(address: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
+pub(crate) async fn post_raw(address: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
     let length = body.len();
     let request = format!("POST /v3/{path} HTTP/1.0\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
     let reply = send_request(address, &request).await;

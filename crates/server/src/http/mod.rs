@@ -55,7 +55,7 @@ pub(crate) fn routers(
     console: Console,
 ) -> Routers {
     let gateway_to = |routes| match environment.json_gateway {
-        true => gateway::router(routes, environment.etcd_message_bytes_max),
+        true => gateway::router(routes, &environment),
         false => Router::new(),
     };
     let gateway = gateway_to(routes.clone());

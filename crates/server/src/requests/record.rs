@@ -15,6 +15,7 @@ use super::log::RequestLog;
 use super::methods::{ALARM, LOGIN, MethodTraits};
 use super::rate_limit::{AUDIT, Kind};
 use super::subject;
+use crate::remedy;
 use crate::status_message::millis;
 
 const SLOW: &str = "quorate::slow";
@@ -24,8 +25,6 @@ const DELETED_RANGES_MAX: usize = 16;
 const HEAD_BYTES_MAX: usize = 1_024;
 /// A gRPC message starts with a flag and a length of four bytes.
 const PREFIX_BYTES: usize = 5;
-/// etcd's message for a request without a login. Its code is INVALID_ARGUMENT.
-const NO_USER: &[u8] = b"user%20name%20is%20empty";
 
 /// The request's W3C trace context, if it is well-formed.
 #[must_use]
@@ -55,7 +54,8 @@ struct State {
     is_long: bool,
     /// The client sends it again, and the leader logs that.
     was_redirected: bool,
-    lacked_login: bool,
+    /// Set by one of etcd's denials, whose codes vary.
+    remedy: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -122,9 +122,10 @@ impl RequestRecord {
     pub(crate) fn on_error(&self, trailers: &HeaderMap) {
         let mut state = self.state();
         state.was_redirected = trailers.contains_key("quorate-leader-id");
-        state.lacked_login = trailers
+        let message = trailers
             .get(Status::GRPC_MESSAGE)
-            .is_some_and(|message| message.as_bytes().ends_with(NO_USER));
+            .and_then(|message| message.to_str().ok());
+        state.remedy = message.and_then(|message| remedy::for_etcd_error(&message.replace("%20", " ")));
     }
 
     pub(crate) fn on_end(&self, took: Duration, code: Code) {
@@ -171,7 +172,7 @@ impl RequestRecord {
                 Some(Kind::FailedLogin)
             }
             (Code::Unauthenticated | Code::PermissionDenied, _) => Some(Kind::Denial),
-            _ if state.lacked_login => Some(Kind::Denial),
+            _ if state.remedy.is_some() => Some(Kind::Denial),
             (_, Some(_)) if only_lists_alarms() => None,
             (Code::Ok, Some(kind)) => Some(kind),
             (_, Some(_)) => Some(Kind::FailedChange),
@@ -212,6 +213,7 @@ impl RequestRecord {
                     user = state.user.as_ref().map(|user| subject::text(user.as_bytes())),
                     subject = Some(subject()).filter(|subject| !subject.is_empty()),
                     needs = state.missing_permission,
+                    remedy = state.remedy,
                     deletes_from = Some(state.deletes_from.join(" ")).filter(|keys| !keys.is_empty()),
                     deleted = (work.deleted > 0).then_some(work.deleted),
                     ?result,
@@ -278,6 +280,10 @@ impl Record for RequestRecord {
             Fact::DeniedWatch(key) => {
                 state.uncounted.errors += 1;
                 let subject = || format!("key={}", subject::text(key));
+                state.remedy = Some(match state.user {
+                    Some(_) => remedy::NO_PERMISSION,
+                    None => remedy::NO_LOGIN,
+                });
                 self.write_line(
                     Kind::Denial,
                     &state,
@@ -285,6 +291,8 @@ impl Record for RequestRecord {
                     Work::default(),
                     Code::PermissionDenied,
                 );
+                // The stream goes on.
+                state.remedy = None;
             }
             Fact::StreamedWrite(message, took, code) => {
                 state.uncounted.errors += u64::from(code != Code::Ok);

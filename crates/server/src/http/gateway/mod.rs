@@ -26,9 +26,10 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::descriptors;
+use crate::environment::Environment;
 use crate::limits::{GATEWAY_BODY_TIMEOUT, GATEWAY_BUDGET_BYTES};
 use crate::metrics::MeteredRoutes;
+use crate::{descriptors, remedy};
 use requests::RequestReader;
 use responses::ResponseReader;
 
@@ -38,9 +39,11 @@ struct Gateway {
     methods: HashMap<&'static str, (&'static str, MethodDescriptor)>,
     json_bytes_max: usize,
     budget: Arc<Semaphore>,
+    /// Whether a denial has the field `remedy`. Only a replica with a secret or a closed port departs from etcd so.
+    names_remedies: bool,
 }
 
-pub(super) fn router(routes: MeteredRoutes, grpc_bytes_max: usize) -> Router {
+pub(super) fn router(routes: MeteredRoutes, environment: &Environment) -> Router {
     let mut methods = HashMap::new();
     for service in descriptors::pool().services() {
         for method in service.methods() {
@@ -53,8 +56,9 @@ pub(super) fn router(routes: MeteredRoutes, grpc_bytes_max: usize) -> Router {
         routes,
         methods,
         // Allow twice the protobuf size: base64 adds a third, and field names add more.
-        json_bytes_max: grpc_bytes_max.saturating_mul(2),
+        json_bytes_max: environment.etcd_message_bytes_max.saturating_mul(2),
         budget: Arc::new(Semaphore::new(GATEWAY_BUDGET_BYTES)),
+        names_remedies: environment.logins.is_some(),
     };
     Router::new()
         .route("/v3/{*path}", any(handle))
@@ -65,7 +69,10 @@ pub(super) fn router(routes: MeteredRoutes, grpc_bytes_max: usize) -> Router {
 async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     match gateway.call(request).await {
         Ok(response) => response,
-        Err(status) => failure(&status, responses::error_json(&status)),
+        Err(status) => {
+            let remedy = remedy::for_etcd_error(status.message()).filter(|_| gateway.names_remedies);
+            failure(&status, responses::error_json(&status, remedy))
+        }
     }
 }
 

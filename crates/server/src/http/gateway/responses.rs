@@ -157,9 +157,12 @@ fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 
-pub(super) fn error_json(status: &Status) -> Bytes {
+pub(super) fn error_json(status: &Status, remedy: Option<&str>) -> Bytes {
     let (code, message) = (status.code() as i32, status.message());
-    let error = json!({ "error": message, "code": code, "message": message });
+    let mut error = json!({ "error": message, "code": code, "message": message });
+    if let Some(remedy) = remedy {
+        error["remedy"] = remedy.into();
+    }
     error.to_string().into()
 }
 
