@@ -8,13 +8,16 @@ use quorate_store::{EtcdData, OpenError};
 
 use crate::listen::port;
 
-/// Fails if `directory` holds etcd's data that has not been imported.
-pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
-    // These files are Quorate's.
-    if ["IDENTITY", "facts.sled"]
+/// Whether `directory` has Quorate's own files.
+pub(crate) fn holds_replica(directory: &Path) -> bool {
+    ["IDENTITY", "facts.sled"]
         .iter()
         .any(|name| directory.join(name).exists())
-    {
+}
+
+/// Fails if `directory` holds etcd's data that has not been imported.
+pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) -> Result<(), OpenError> {
+    if holds_replica(directory) {
         return reject_if_restored_beside(directory);
     }
     // A path that cannot be examined may hold data.

@@ -12,9 +12,15 @@ const READ_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) const NO_LOGIN: &str = "no client could log in: this replica serves clients beyond loopback, and has no secret, no \
     tls_client_ca and no authentication; run `quorate secret create quorate.secret` and give every replica that file \
-    with --secret-file, or, on a trusted network and for a rolling upgrade, add --open-client-port \
+    with --secret-file, or, on a trusted network, add --open-client-port \
     (QUORATE_OPEN_CLIENT_PORT=true). If this is a new or emptied replica of a running cluster that has authentication \
     on, start it with --join instead (`quorate etcd`: --initial-cluster-state existing)";
+
+/// The clients of an existing cluster have no login yet, so a secret alone would lock them out.
+const OLD_DATA_HAS_NO_LOGIN: &str = "no client could log in: this replica serves clients beyond loopback, and has no secret, \
+    no tls_client_ca and no authentication. To upgrade from 0.9.0 or earlier, add --open-client-port \
+    (QUORATE_OPEN_CLIENT_PORT=true) on each replica, and close the port afterwards by the steps in CHANGELOG.md. Otherwise, \
+    give every replica the same file from `quorate secret create quorate.secret` with --secret-file";
 
 pub(crate) const UNSTATED_PERMISSIONS: &str = "this cluster has authentication on and comes from a release before \
     0.10.0, where require_permissions was false by default; it is true now, which locks out clients without a grant; \
@@ -40,9 +46,10 @@ impl Risks {
             return None;
         }
         let image = self.read_state(store).await?;
-        let awaits_data = self.joins && image.applied_index().is_none();
+        let is_empty = image.applied_index().is_none();
+        let awaits_data = self.joins && is_empty;
         if self.lacks_built_in_logins && !awaits_data && !image.kv_auth().is_on() {
-            return Some(NO_LOGIN);
+            return Some(if is_empty { NO_LOGIN } else { OLD_DATA_HAS_NO_LOGIN });
         }
         (self.needs_permissions_by_default && has_users_of_old_defaults(&image))
             .then_some(UNSTATED_PERMISSIONS)

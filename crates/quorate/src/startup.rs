@@ -35,8 +35,13 @@ const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 /// An embedding program has no `secret` command, so this also names a command that every host has.
 const NEEDS_SECRET: &str = "this replica listens beyond loopback, so it needs the cluster's secret; create one with \
     `quorate secret create quorate.secret` or `(umask 077; head -c 32 /dev/urandom | base64 >quorate.secret)`, copy it \
-    to every replica, and set secret_file (--secret-file quorate.secret). On a trusted network, or in a rolling upgrade \
-    of a cluster without a secret, set open_peer_port and open_client_port instead";
+    to every replica, and set secret_file (--secret-file quorate.secret). On a trusted network, or to join replicas \
+    without a secret, set open_peer_port and open_client_port instead";
+/// A secret would cut an upgraded replica off from those that have none yet.
+const OLD_DATA_NEEDS_SECRET: &str = "this replica listens beyond loopback, and has neither a secret nor open ports. To \
+    upgrade from 0.9.0 or earlier, set open_peer_port and open_client_port (--open-peer-port --open-client-port) on each \
+    replica, and close the ports afterwards by the steps in CHANGELOG.md. If the other replicas have a secret, set \
+    secret_file (--secret-file) to a copy of it. For a restored cluster, `quorate secret create quorate.secret` creates one";
 
 /// The settings of a `Builder`. See its methods for their documentation.
 #[derive(Clone)]
@@ -153,11 +158,13 @@ impl StartOptions {
             && !tls.authenticates_peers()
             && !self.is_peer_port_open
         {
-            return Err(StartError::refused(
-                Port::Peers,
-                &own_config.peer_address,
-                NEEDS_SECRET,
-            ));
+            let why = match &self.storage {
+                Some(Storage::Directory(path)) if etcd_directory::holds_replica(path) => {
+                    OLD_DATA_NEEDS_SECRET
+                }
+                _ => NEEDS_SECRET,
+            };
+            return Err(StartError::refused(Port::Peers, &own_config.peer_address, why));
         }
         Ok(tls)
     }

@@ -106,7 +106,17 @@ fn a_replica_on_a_network_passes_the_check_with_a_created_secret() {
     let at_home = |line| with_variables(line, &[("HOME", directory.path().to_str().unwrap())]);
     let refused = at_home("config --check ~/q.toml");
     refused.assert_failed(2, &[]);
-    assert!(refused.err.contains("quorate secret create"), "{refused:?}");
+    let leads_with_upgrade = |error: &str| {
+        error
+            .split_once("quorate secret create")
+            .unwrap()
+            .0
+            .contains("upgrade")
+    };
+    assert!(!leads_with_upgrade(&refused.err), "{refused:?}");
+    fs::write(directory.path().join("IDENTITY"), "").unwrap();
+    let refused = at_home("config --check ~/q.toml --data-dir ~/");
+    assert!(leads_with_upgrade(&refused.err), "{refused:?}");
 
     assert_eq!(at_home("secret create ~/secret").code, Some(0));
     let created = fs::read_to_string(&secret).unwrap();

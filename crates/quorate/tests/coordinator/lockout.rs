@@ -105,7 +105,10 @@ async fn a_closed_replica_needs_a_secret_or_stored_users() {
         "{why}"
     );
     assert_eq!(refusal(closed(&cluster).open_client_port(true)).await, "");
-    assert_eq!(refusal(closed(&cluster)).await, why);
+    // With data, the step of the upgrade comes first.
+    let why = refusal(closed(&cluster)).await;
+    let (upgrade, _) = why.split_once("quorate secret create").unwrap();
+    assert!(upgrade.contains("--open-client-port"), "{why}");
 
     cluster.start_replica(0).await;
     enable_auth(&cluster).await;
