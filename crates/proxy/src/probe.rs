@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::{HeaderMap, Method};
 use http_body_util::BodyExt;
+use quorate_host::running_timeout;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -187,7 +188,10 @@ impl Prober {
                 body.collect().await.ok()?;
                 Some(head.status.is_success())
             };
-            let Some(has_passed) = timeout(RESPONSE_TIMEOUT, probe).await.unwrap_or(Some(false)) else {
+            let Some(has_passed) = running_timeout(RESPONSE_TIMEOUT, probe)
+                .await
+                .unwrap_or(Some(false))
+            else {
                 return "the connection broke".to_owned();
             };
             replicas.update(|selector| {

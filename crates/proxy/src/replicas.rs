@@ -108,7 +108,7 @@ impl ReplicaMonitor {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        self.state().selector.is_ready(Instant::now())
+        self.state().selector.is_ready()
     }
 
     async fn wait_for(&self, condition: impl FnMut(&Selection) -> bool) -> Selection {
@@ -134,7 +134,7 @@ impl ReplicaMonitor {
         let new = Selection {
             target: selector.target(),
             is_failing: selector.is_failing(),
-            is_cluster_lost: selector.is_cluster_lost(now),
+            is_cluster_lost: selector.is_cluster_lost(),
         };
         if let (Some(reason), Some(target)) = (reason, &new.target) {
             tracing::info!(
@@ -147,7 +147,7 @@ impl ReplicaMonitor {
         }
         let node = new.target.as_ref().map_or(0, |target| target.node);
         self.metrics.replica.set(node.cast_signed());
-        self.metrics.ready.set(selector.is_ready(now).into());
+        self.metrics.ready.set(selector.is_ready().into());
         self.selection.send_if_modified(|selection| {
             if new.is_cluster_lost && !selection.is_cluster_lost {
                 tracing::warn!("no replica is ready; calls wait until their deadline");

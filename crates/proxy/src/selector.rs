@@ -21,6 +21,8 @@ use tokio::time::Instant;
 
 /// The cluster counts as lost when no replica has served for this long. An election is shorter.
 const CLUSTER_LOST_TIMEOUT: Duration = Duration::from_secs(3);
+/// A longer time between two decisions is a pause of the proxy, which does not count towards that timeout.
+const DECISION_GAP_MAX: Duration = Duration::from_millis(500);
 /// A probe older than this does not show that a replica works.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(1);
 /// The proxy switches from a working replica only to a replica that has been better for this long.
@@ -97,8 +99,10 @@ pub(crate) struct ReplicaSelector {
     /// The switch that a fault calls for, and its reason.
     after_fault: Option<(Arc<Endpoint>, &'static str)>,
     last_failure: Instant,
-    started: Instant,
-    last_served: Option<Instant>,
+    last_decision: Instant,
+    has_served: bool,
+    /// How long the proxy has run since a replica last served, or since its start.
+    unserved_for: Duration,
     settle_time: Duration,
     /// The time of the last switch, or the last time at which clients waited for their turn to connect.
     settling_since: Option<Instant>,
@@ -120,8 +124,9 @@ impl ReplicaSelector {
             suspect: None,
             after_fault: None,
             last_failure: now,
-            started: now,
-            last_served: None,
+            last_decision: now,
+            has_served: false,
+            unserved_for: Duration::ZERO,
             settle_time: Duration::ZERO,
             settling_since: None,
             switches_in_a_row: 0,
@@ -267,16 +272,22 @@ impl ReplicaSelector {
         self.failing_since.is_some()
     }
 
-    pub(crate) fn is_cluster_lost(&self, now: Instant) -> bool {
-        now - self.last_served.unwrap_or(self.started) > CLUSTER_LOST_TIMEOUT
+    pub(crate) fn is_cluster_lost(&self) -> bool {
+        self.unserved_for > CLUSTER_LOST_TIMEOUT
     }
 
-    pub(crate) fn is_ready(&self, now: Instant) -> bool {
-        self.last_served.is_some() && !self.is_cluster_lost(now)
+    pub(crate) fn is_ready(&self) -> bool {
+        self.has_served && !self.is_cluster_lost()
+    }
+
+    fn on_served(&mut self) {
+        (self.has_served, self.unserved_for) = (true, Duration::ZERO);
     }
 
     /// Re-evaluates the choice. Call it after each event and probe interval. Returns the reason for a switch.
     pub(crate) fn decide(&mut self, now: Instant) -> Option<&'static str> {
+        let gap = now - std::mem::replace(&mut self.last_decision, now);
+        self.unserved_for += gap.min(DECISION_GAP_MAX);
         let last_response = self.current().and_then(|current| current.last_response);
         let is_silent = self.detector.tick(now, last_response);
         let failure = match self.current() {
@@ -288,14 +299,15 @@ impl ReplicaSelector {
         let (next, reason) = match failure {
             Some(reason) => (self.pick_after_failure(now)?, reason),
             None => {
-                (self.failing_since, self.last_served) = (None, Some(now));
+                self.failing_since = None;
+                self.on_served();
                 after_fault.or_else(|| self.pick_if_better(now))?
             }
         };
         let is_forced = matches!(reason, "disconnected" | "not_ready");
         if !is_forced && self.must_stay(reason, now) {
             // Another replica works, so the cluster is not lost.
-            self.last_served = Some(now);
+            self.on_served();
             return None;
         }
         // The first choice causes load only if clients already wait for it.
@@ -341,7 +353,7 @@ impl ReplicaSelector {
         // As a last resort use any replica: without a quorum, it still serves status and serializable reads.
         let last_resort = || {
             self.others()
-                .find(|_| self.current().is_none() && self.is_cluster_lost(now))
+                .find(|_| self.current().is_none() && self.is_cluster_lost())
         };
         let next = working
             .max_by_key(|other| other.is_preferred())

@@ -84,11 +84,24 @@ fn without_a_quorum_the_proxy_keeps_its_replica_and_reports_the_cluster_as_lost(
     let mut sim = Simulation::new();
     sim.run(1_000, [FAST, FAST]);
     assert!(sim.run(2_000, [FROZEN, FROZEN]).is_empty());
-    assert!(sim.selector.is_ready(sim.now));
+    assert!(sim.selector.is_ready());
     assert!(sim.run(2_000, [FROZEN, FROZEN]).is_empty());
-    assert!(sim.selector.is_cluster_lost(sim.now));
+    assert!(sim.selector.is_cluster_lost());
     assert!(sim.run(100, [FAST, FAST]).is_empty());
-    assert!(sim.selector.is_ready(sim.now));
+    assert!(sim.selector.is_ready());
+}
+
+#[test]
+fn a_pause_of_the_proxy_is_not_a_lost_cluster_and_does_not_hide_one() {
+    let mut sim = Simulation::new();
+    sim.run(1_000, [FAST, FAST]);
+    sim.now += Duration::from_secs(60);
+    sim.selector.on_disconnected("0");
+    sim.selector.on_disconnected("1");
+    sim.run(2_000, [FROZEN, FROZEN]);
+    assert!(sim.selector.is_ready());
+    sim.run(1_000, [FROZEN, FROZEN]);
+    assert!(sim.selector.is_cluster_lost());
 }
 
 #[test]

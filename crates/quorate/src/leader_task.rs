@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_host::running_sleep;
 use quorate_types::format_error_chain;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
@@ -137,7 +138,7 @@ async fn sleep_outside_closures(health: &Health, duration: Duration) {
     let mut remaining = duration;
     while !remaining.is_zero() {
         let (started, before) = (Instant::now(), health.closures.total_time());
-        sleep(remaining).await;
+        running_sleep(remaining).await;
         let in_closures = health.closures.total_time().saturating_sub(before);
         remaining = (remaining + in_closures).saturating_sub(started.elapsed());
     }

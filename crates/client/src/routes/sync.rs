@@ -8,11 +8,12 @@ use std::time::Duration;
 use quorate_api::v1;
 use quorate_api::v1::pool_routes_client::PoolRoutesClient;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::table::{Changes, Table};
 use crate::call::{AttemptResult, Failure, Router, Target};
+use crate::deadline::lenient_timeout;
 use crate::error::{Error, Outcome};
 use crate::status_text::describe_status;
 use crate::topology::{Topology, wait_until_closed};
@@ -113,7 +114,7 @@ impl Subscription<'_> {
         &mut self,
         response: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        timeout(self.silence, response).await.unwrap_or_else(|_| {
+        lenient_timeout(self.silence, response).await.unwrap_or_else(|| {
             self.silence = SILENCE_MAX.min(self.silence * 2);
             Err(Status::unavailable("no response"))
         })

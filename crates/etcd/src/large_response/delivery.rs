@@ -52,13 +52,15 @@ async fn deliver<T>(
     reservation: &mut Option<Reservation>,
     sender: mpsc::Sender<Option<T>>,
 ) -> Option<()> {
-    let mut last_read = Instant::now();
+    // These times add up the waits for the client. A wait that ends late shows a pause of this process.
+    let (mut now, mut last_read) = (Duration::ZERO, Duration::ZERO);
     // After `lag_limit`, the client is too slow if other responses wait for memory. Each chunk that it reads
     // postpones `lag_limit` by `bytes / minimum rate` seconds.
     let mut lag_limit = last_read + RESPONSE_LAG_MAX;
     loop {
+        let began = Instant::now();
         let slot = timeout(CHECK_EVERY, sender.reserve()).await;
-        let now = Instant::now();
+        now += began.elapsed().min(CHECK_EVERY);
         let delays_others = now > lag_limit && reservation.as_ref().is_some_and(Reservation::has_waiters);
         if delays_others || now > last_read + RESPONSE_IDLE_MAX {
             tracing::warn!("cancelled a large response because its client reads too slowly");
@@ -94,5 +96,23 @@ impl<T> Stream for ChunkStream<T> {
         let chunk = ready!(self.chunks.poll_recv(context));
         self.is_finished = !matches!(chunk, Some(Some(_)));
         Poll::Ready(chunk.ok_or_else(client_too_slow).transpose())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_this_process_does_not_count_against_the_client() {
+        let chunks = ChunkStream::start((0..100).map(|chunk| (1, chunk)), None);
+        sleep(CHECK_EVERY).await;
+        advance(2 * RESPONSE_IDLE_MAX).await;
+        sleep(CHECK_EVERY).await;
+        let received: Vec<_> = chunks.map(Result::unwrap).collect().await;
+        assert_eq!(received, Vec::from_iter(0..100));
     }
 }

@@ -8,7 +8,7 @@ use quorate_machine::Command;
 use quorate_replica::{ContactState, Profile, Readiness, Replica, Role, SnapshotEvery};
 use quorate_store::MemoryDisk;
 use quorate_test_network::{Flow, TestNetwork};
-use tokio::time::sleep;
+use tokio::time::{advance, sleep};
 
 use crate::harness::{WAIT, in_30s};
 use crate::paused;
@@ -167,6 +167,24 @@ fn a_failover_by_timeout_is_not_a_lost_leader() {
             for follower in followers {
                 assert!(!follower.has_changed().unwrap(), "{profile}");
             }
+        });
+    }
+}
+
+#[test]
+fn a_pause_is_not_a_lost_leader_and_does_not_hide_one() {
+    for is_cut_off in [false, true] {
+        paused::run(async {
+            let network = TestNetwork::new();
+            let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+            let follower = replicas[2].leader_lost();
+            network.block(move |flow| is_cut_off && (flow.caller == 2 || flow.callee == 2));
+            advance(Duration::from_secs(60)).await;
+            sleep(Duration::from_secs(4)).await;
+            assert_eq!(
+                (*follower.borrow(), follower.has_changed().unwrap()),
+                (is_cut_off, is_cut_off)
+            );
         });
     }
 }

@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_host::running_timeout;
 use quorate_store::Store;
 use quorate_types::{Index, Member, NodeId};
 use tokio::sync::watch;
@@ -167,10 +168,11 @@ impl ContactMonitorTask {
         let contact = self.contact.clone();
         loop {
             let mut success = pin!(self.next_success());
-            let in_time = timeout(contact.timeout, &mut success).await;
+            // A pause of this process says nothing about the leader.
+            let in_time = running_timeout(contact.timeout, &mut success).await;
             let index = match in_time {
-                Ok(index) => index,
-                Err(_) => {
+                Some(index) => index,
+                None => {
                     contact.lost.send_replace(true);
                     success.await
                 }
