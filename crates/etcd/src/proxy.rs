@@ -29,6 +29,10 @@ pub const PROXY_EVICTED: &str = "expired";
 /// leases are then not revoked early if the proxy's connection breaks.
 pub const END_MARKER_HEADER: &str = "quorate-end-marker";
 
+/// A header of a watch stream. The response to a progress request then has, as its `compact_revision`, the oldest
+/// revision at which a watch can start. etcd's clients would take that for an error, so the proxy removes it.
+pub const OLDEST_START_HEADER: &str = "quorate-oldest-start";
+
 /// A header of a write with a request id: lease ids, separated by commas. The write is rejected with "lease not
 /// found" unless they all exist when it is applied.
 pub const REQUIRED_LEASES_HEADER: &str = "quorate-required-leases";

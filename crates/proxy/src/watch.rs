@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
+use http::HeaderValue;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchRequest, WatchResponse};
+use quorate_etcd::proxy::OLDEST_START_HEADER;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::{Code, Status};
@@ -24,7 +26,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves the stream in a task, and returns its responses. After `UNAVAILABLE` a client resumes its watches, so it
 /// first learns how far they are.
-pub(crate) fn spawn(client: Arc<Client>, caller: Caller, requests: Messages) -> Messages {
+pub(crate) fn spawn(client: Arc<Client>, mut caller: Caller, requests: Messages) -> Messages {
+    caller.set_header(OLDEST_START_HEADER, HeaderValue::from_static("true"));
     // The task holds the lock until it ends.
     let watches = Arc::new(Mutex::new(WatchTracker::default()));
     let served = Arc::clone(&watches);

@@ -4,7 +4,8 @@
 //! replica would, because after a switch to another replica, that one would count from zero again.
 //!
 //! The proxy asks for progress regularly. Otherwise a quiet watch would resume at an old revision, which may
-//! be compacted. For the same reason, the client gets that progress before it has to resume the watch itself.
+//! be compacted. Before the client has to resume such a watch itself, it gets that progress, but only if it could not
+//! resume otherwise: some programs fail on a response without events.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,24 +24,26 @@ struct Watch {
     /// Whether to resume at `delivered_rev` and drop the repeated events. In an idle cluster the next
     /// revision is a future one, and a replica sends no progress on a stream with a watch that starts there.
     repeats_last_rev: bool,
-    /// The header of the newest progress notification, if it is ahead of all that the client was sent.
+    /// Where the client would start the watch again: at its start or creation, or after the last response it was sent.
+    client_resume_rev: i64,
+    /// The header of the newest progress notification, if the client was sent nothing since.
     withheld_progress: Option<ResponseHeader>,
 }
 
 impl Watch {
+    /// Records a response that the client is sent.
     fn advance(&mut self, revision: i64) {
-        if revision > self.delivered_rev {
-            self.withheld_progress = None;
-        }
         if revision >= self.delivered_rev {
             (self.delivered_rev, self.repeats_last_rev) = (revision, true);
+            (self.client_resume_rev, self.withheld_progress) = (revision + 1, None);
         }
     }
 
     fn on_progress(&mut self, header: ResponseHeader, is_for_client: bool) {
-        let is_newer = header.revision > self.delivered_rev;
-        self.advance(header.revision);
-        if is_newer && !is_for_client {
+        if is_for_client {
+            self.advance(header.revision);
+        } else if header.revision >= self.delivered_rev {
+            (self.delivered_rev, self.repeats_last_rev) = (header.revision, true);
             self.withheld_progress = Some(header);
         }
     }
@@ -81,6 +84,8 @@ pub(crate) struct WatchTracker {
     fragments: Vec<WatchResponse>,
     progress_in_flight: Option<Requester>,
     is_progress_wanted: bool,
+    /// A watch that starts before this revision is cancelled as compacted, as far as the replicas have reported.
+    oldest_start_rev: i64,
 }
 
 impl WatchTracker {
@@ -204,6 +209,8 @@ impl WatchTracker {
             }
             watch.advance(last);
         } else if id == ALL_WATCHES {
+            let reported = std::mem::take(&mut response.compact_revision);
+            self.oldest_start_rev = self.oldest_start_rev.max(reported);
             let is_for_client = self.progress_in_flight.take() == Some(Requester::Client);
             for watch in self.live.values_mut() {
                 watch.on_progress(header, is_for_client);
@@ -229,7 +236,9 @@ impl WatchTracker {
     /// The notifications that precede the end of the client's stream. A watch has none while its events are being
     /// sent, so this is safe after the stream's task was interrupted at any point.
     pub(crate) fn withheld_progress(&self) -> impl Iterator<Item = WatchResponse> {
-        self.live.iter().filter_map(|(id, watch)| {
+        let live = self.live.iter();
+        let compacted = live.filter(|(_, watch)| watch.client_resume_rev < self.oldest_start_rev);
+        compacted.filter_map(|(id, watch)| {
             Some(WatchResponse {
                 header: Some(watch.withheld_progress?),
                 watch_id: *id,
@@ -248,14 +257,15 @@ impl WatchTracker {
         if is_auto_id {
             self.next_id = response.watch_id.saturating_add(1);
         }
-        let (delivered_rev, repeats_last_rev) = match request.start_revision {
-            0 => (revision, true),
-            start => (start - 1, false),
+        let (delivered_rev, repeats_last_rev, client_resume_rev) = match request.start_revision {
+            0 => (revision, true, revision),
+            start => (start - 1, false, start),
         };
         let watch = Watch {
             request,
             delivered_rev,
             repeats_last_rev,
+            client_resume_rev,
             withheld_progress: None,
         };
         self.live.insert(response.watch_id, watch);

@@ -140,8 +140,7 @@ fn the_client_gets_only_the_progress_that_it_asked_for() {
     assert_eq!(delivered(&mut watches, response(ALL_WATCHES, 6)), []);
     assert_eq!(watches.requests_to_send, [PROGRESS, PROGRESS]);
     resume_at(&mut watches, 6);
-    let progress = response(ALL_WATCHES, 7);
-    assert_eq!(delivered(&mut watches, progress.clone()), [progress]);
+    assert_eq!(delivered(&mut watches, progress(7, 0)), [progress(7, 0)]);
 }
 
 #[test]
@@ -158,17 +157,34 @@ fn a_watch_whose_resumption_is_denied_ends_the_stream_so_that_the_client_retries
     );
 }
 
+fn progress(revision: i64, oldest_start: i64) -> WatchResponse {
+    WatchResponse {
+        compact_revision: oldest_start,
+        ..response(ALL_WATCHES, revision)
+    }
+}
+
 #[test]
-fn progress_that_the_client_did_not_ask_for_is_kept_for_the_end_of_its_stream() {
+fn a_stream_ends_with_progress_only_for_a_watch_that_could_not_resume() {
     let withheld = |watches: &WatchTracker| watches.withheld_progress().collect::<Vec<_>>();
     let mut watches = single_watch(0);
-    assert_eq!(delivered(&mut watches, response(ALL_WATCHES, 5)), []);
-    assert_eq!(withheld(&watches), []);
-    for notification in [response(ALL_WATCHES, 8), response(0, 9), response(ALL_WATCHES, 9)] {
+    for notification in [progress(5, 0), progress(7, 0), progress(8, 5)] {
+        assert_eq!(delivered(&mut watches, notification), []);
+        assert_eq!(withheld(&watches), []);
+    }
+    for notification in [progress(8, 6), response(0, 9), progress(9, 0)] {
         assert_eq!(delivered(&mut watches, notification), []);
     }
     assert_eq!(withheld(&watches), [response(0, 9)]);
     assert_eq!(delivered(&mut watches, events(&[10], false)).len(), 1);
-    assert_eq!(delivered(&mut watches, response(ALL_WATCHES, 10)), []);
+    assert_eq!(withheld(&watches), []);
+    assert_eq!(delivered(&mut watches, progress(20, 11)), []);
+    assert_eq!(withheld(&watches), []);
+    assert_eq!(delivered(&mut watches, progress(20, 12)), []);
+    assert_eq!(withheld(&watches), [response(0, 20)]);
+
+    // Requested progress does not show the compaction, and lets the watch resume.
+    watches.on_request(PROGRESS);
+    assert_eq!(delivered(&mut watches, progress(20, 12)), [progress(20, 0)]);
     assert_eq!(withheld(&watches), []);
 }

@@ -43,6 +43,7 @@ use crate::auth::{AuthGuard, Credentials};
 use crate::error;
 use crate::gate::CutOffGate;
 use crate::limits::WATCH_PROGRESS_EVERY;
+use crate::proxy::OLDEST_START_HEADER;
 use crate::replica_api::ReplicaApi;
 use crate::require_leader;
 use crate::standby::Contender;
@@ -152,10 +153,12 @@ impl<R: ReplicaApi> watch_server::Watch for Watch<R> {
         let requires_leader = require_leader::is_required(request.metadata());
         let credentials = Credentials::of(request.metadata());
         let (gate, contender) = (CutOffGate::of(&request), Contender::of(&request));
+        let reports_oldest_start = request.metadata().contains_key(OLDEST_START_HEADER);
         let opened = self.open(request.into_inner(), credentials, requires_leader);
         let status = match opened {
             Ok(stream) => {
                 let stream = stream.with_gate(&gate).with_contender(contender);
+                let stream = stream.reporting_oldest_start(reports_oldest_start);
                 return Ok(Response::new(Box::pin(responses(stream))));
             }
             Err(status) => status,

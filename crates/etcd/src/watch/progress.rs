@@ -7,9 +7,10 @@
 
 use std::collections::BTreeSet;
 
+use quorate_machine::StateImage;
 use quorate_types::Revision;
 
-use super::watches::{WatchId, Watches};
+use super::watches::{FIRST_WRITE_REVISION, WatchId, Watches};
 
 /// The watch id of a progress notification that covers the whole stream.
 pub(super) const ALL_WATCHES: WatchId = -1;
@@ -81,23 +82,27 @@ impl ProgressNotifier {
     }
 }
 
+/// A watch that starts before this revision is cancelled as compacted.
+pub(super) fn oldest_start(image: &StateImage) -> Revision {
+    let floor = Some(image.kv_history_floor()).filter(|floor| *floor > FIRST_WRITE_REVISION);
+    image.kv_compacted().max(floor.unwrap_or_default())
+}
+
 /// The notifications that precede the end of a stream, given that synced watches have all events up to `received`.
 ///
 /// A client resumes each watch after its last response, which for an idle watch may be compacted by now. Only a watch
-/// that has outlived a compaction is notified, because the client has not asked for it.
+/// that would resume before `oldest_start` is notified, because some programs fail on a response without events.
 pub(super) fn before_reconnect(
     watches: &Watches,
     received: Revision,
-    compacted: Revision,
+    oldest_start: Revision,
 ) -> impl Iterator<Item = (WatchId, Revision)> {
     watches.active().filter_map(move |(id, watch)| {
         let mut reached = Revision(watch.next_revision.0.saturating_sub(1));
         if watches.is_synced(id) {
             reached = reached.max(received);
         }
-        let is_at_risk = compacted > Revision(0) && watch.start_revision <= compacted;
-        let has_advanced = watch.start_revision <= reached && watch.last_event_revision < reached;
-        (is_at_risk && has_advanced).then_some((id, reached))
+        (watch.resume_revision < oldest_start && watch.resume_revision <= reached).then_some((id, reached))
     })
 }
 

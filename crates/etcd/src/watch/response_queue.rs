@@ -69,7 +69,7 @@ impl ResponseQueue {
         };
         watch.is_idle = false;
         if let Some(kv) = events.last().and_then(|event| event.kv.as_ref()) {
-            watch.last_event_revision = Revision(kv.mod_revision.unsigned_abs());
+            watch.resume_revision = Revision(kv.mod_revision.unsigned_abs()).next();
         }
         let response = WatchResponse {
             header: Some(header),

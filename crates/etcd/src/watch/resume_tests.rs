@@ -91,6 +91,42 @@ async fn a_stopping_replica_notifies_the_watches_that_have_outlived_a_compaction
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stopping_replica_sends_nothing_to_the_watches_that_can_resume() {
+    for compacts in [false, true] {
+        let shutdown = CancellationToken::new();
+        let fixture = start(Watch::new(TestReplica::new(), AuthGuard::new(), shutdown.clone())).await;
+        let mut client = fixture.client();
+        let busy = client.create(watch_from_now("busy", "")).await;
+        fixture.replica.put(&[("busy", "2"), ("x", "3")]);
+        assert_eq!(summarize(&client.next().await), events(busy, 2, &["+busy=2@2"]));
+        expect_silence(&mut client).await;
+        if compacts {
+            fixture.replica.compact(3);
+        }
+        client.create(watch_from_now("idle", "")).await;
+        client.create(watch_from_rev("idle", "", 3)).await;
+        fixture.replica.put(&[("x", "4")]);
+        expect_silence(&mut client).await;
+        shutdown.cancel();
+        assert_eq!(last_progress(&mut client).await, []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_proxy_learns_of_a_compaction_from_a_progress_notification() {
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.put(&[("x", "2"), ("x", "3"), ("x", "4")]);
+    fixture.replica.compact(3);
+    for (is_proxy, want) in [(false, 0), (true, 3)] {
+        let mut client = fixture.client();
+        client.stream = client.stream.reporting_oldest_start(is_proxy);
+        client.create(watch_from_now("idle", "")).await;
+        client.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        assert_eq!(client.next().await.compact_revision, want);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn unsent_events_neither_suppress_the_last_notification_nor_are_covered_by_it() {
     let shutdown = CancellationToken::new();
     let fixture = start(Watch::new(TestReplica::new(), AuthGuard::new(), shutdown.clone())).await;

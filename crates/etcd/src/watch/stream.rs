@@ -31,7 +31,7 @@ use super::inbox::Update;
 use super::keys::WatchedKeys;
 use super::progress::{self, ProgressNotifier};
 use super::response_queue::{Batch, ResponseQueue};
-use super::watches::{Watch, WatchId, Watches};
+use super::watches::{FIRST_WRITE_REVISION, Watch, WatchId, Watches};
 use crate::auth::{AuthGuard, Credentials};
 use crate::convert::to_i64;
 use crate::deadline::REQUEST_TIMEOUT_MAX;
@@ -44,8 +44,6 @@ use crate::require_leader;
 use crate::standby::Contender;
 
 const INVALID_WATCH_ID: WatchId = -1;
-/// The first revision with events. Watches start no earlier, so compacting revision 1 cancels none.
-const FIRST_WRITE_REVISION: Revision = Revision(2);
 
 pub(super) struct StreamContext<R> {
     pub(super) replica: R,
@@ -77,6 +75,8 @@ pub(super) struct WatchStream<R, S> {
     last_error: Option<Status>,
     is_finished: bool,
     contender: Contender,
+    /// See [`crate::proxy::OLDEST_START_HEADER`].
+    reports_oldest_start: bool,
 }
 
 enum Wakeup {
@@ -119,6 +119,7 @@ where
             last_error: None,
             is_finished: false,
             contender: Contender::default(),
+            reports_oldest_start: false,
         }
     }
 
@@ -132,6 +133,11 @@ where
     /// Lets the stream's watches show that its client is a standby.
     pub(super) fn with_contender(mut self, contender: Contender) -> Self {
         self.contender = contender;
+        self
+    }
+
+    pub(super) fn reporting_oldest_start(mut self, is_wanted: bool) -> Self {
+        self.reports_oldest_start = is_wanted;
         self
     }
 
@@ -266,7 +272,7 @@ where
         {
             let received = self.context.subscription.received_revision();
             for (watch_id, revision) in
-                progress::before_reconnect(&self.watches, received, image.kv_compacted())
+                progress::before_reconnect(&self.watches, received, progress::oldest_start(&image))
             {
                 let response = self.response(revision);
                 self.outgoing.push(WatchResponse { watch_id, ..response });
@@ -349,7 +355,7 @@ where
             standby_reports: None,
             start_revision: Revision(start),
             next_revision: Revision(start).max(FIRST_WRITE_REVISION),
-            last_event_revision: Revision(0),
+            resume_revision: Revision(start),
         };
         Ok((id, watch))
     }
@@ -358,7 +364,7 @@ where
     fn add_watch(&mut self, id: WatchId, mut watch: Watch, image: &StateImage) {
         let (compacted, current) = (image.kv_compacted(), image.kv_revision());
         if watch.start_revision == Revision(0) {
-            watch.next_revision = current.next();
+            (watch.next_revision, watch.resume_revision) = (current.next(), current);
         } else if watch.start_revision < compacted {
             self.context.subscription.remove_keys(&watch.keys);
             self.watches.add_ended(id);
@@ -410,10 +416,16 @@ where
         }
         let received = self.context.subscription.received_revision();
         for watch_id in self.progress.take_due(&self.watches, received) {
-            let response = WatchResponse {
+            let mut response = WatchResponse {
                 watch_id,
                 ..self.response(received)
             };
+            if self.reports_oldest_start
+                && watch_id == progress::ALL_WATCHES
+                && let Ok(image) = self.image()
+            {
+                response.compact_revision = to_i64(progress::oldest_start(&image).0);
+            }
             self.outgoing.push(response);
         }
     }

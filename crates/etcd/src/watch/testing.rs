@@ -95,7 +95,7 @@ pub(super) fn watch(key: &str, range_end: &str, next: u64) -> watches::Watch {
         standby_reports: None,
         start_revision: Revision(next),
         next_revision: Revision(next),
-        last_event_revision: Revision(0),
+        resume_revision: Revision(next),
     }
 }
 

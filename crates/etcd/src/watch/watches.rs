@@ -16,6 +16,9 @@ use super::keys::WatchedKeys;
 
 pub(super) type WatchId = i64;
 
+/// The first revision with events. Watches start no earlier, so compacting revision 1 cancels none.
+pub(super) const FIRST_WRITE_REVISION: Revision = Revision(2);
+
 #[derive(Debug)]
 pub(super) struct Watch {
     pub(super) keys: WatchedKeys,
@@ -29,8 +32,8 @@ pub(super) struct Watch {
     pub(super) start_revision: Revision,
     /// The lowest revision that the watch may still receive.
     pub(super) next_revision: Revision,
-    /// The revision of the last event that the client was sent, or 0.
-    pub(super) last_event_revision: Revision,
+    /// Where the client would start the watch again: at its start or creation, or after its last event.
+    pub(super) resume_revision: Revision,
     /// See [`crate::standby`].
     pub(super) standby_reports: Option<AbortOnDropHandle<()>>,
 }
