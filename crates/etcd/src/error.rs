@@ -226,6 +226,11 @@ pub(crate) fn watches_unauthorized() -> Status {
     )
 }
 
+/// After this error, etcd's clients log in and open another stream.
+pub(crate) fn watch_needs_login() -> Status {
+    Status::unavailable("etcdserver: the watch stream has no valid login; log in, and open it again")
+}
+
 /// This replica is stopping, so the client should continue at another replica.
 pub(crate) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")

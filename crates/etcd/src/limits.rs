@@ -78,6 +78,8 @@ pub const HOLDER_EVENTS_MAX: usize = 2 * LEASES_BOUND_MAX;
 pub const HOLDER_EVENTS_IN_FLIGHT_MAX: usize = 4_096;
 /// The maximum number of watch streams at one replica; more are rejected with "too many requests".
 pub const WATCH_STREAMS_MAX: usize = 65_536;
+/// A watch stream without a login does not count among those, and ends after this time.
+pub const WATCH_WITHOUT_LOGIN_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of watches on one stream; more are rejected with a cancel reason.
 pub const WATCHES_PER_STREAM_MAX: usize = 65_536;
 /// The maximum number of watches at one replica; more are rejected with a cancel reason.

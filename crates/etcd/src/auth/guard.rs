@@ -46,7 +46,7 @@ pub(crate) struct AuthGuard {
     admission_secret: u128,
     pub(super) built_in_keys: Arc<BuiltInKeys>,
     /// Callers need a login even while authentication is off.
-    pub(super) is_closed: bool,
+    pub(crate) is_closed: bool,
     /// False for the etcd API. On the others, the server limits the built-in worker to a worker's methods.
     pub(super) admits_worker: bool,
 }

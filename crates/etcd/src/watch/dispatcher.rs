@@ -110,23 +110,24 @@ impl Dispatcher {
     }
 
     pub(super) fn subscribe(self: &Arc<Self>) -> Result<Subscription, LimitReached> {
+        let mut subscription = self.subscription_without_slot();
+        subscription.take_slot()?;
+        Ok(subscription)
+    }
+
+    /// A subscription that does not count towards the limit on streams until it takes a slot.
+    pub(super) fn subscription_without_slot(self: &Arc<Self>) -> Subscription {
         let mut subscriptions = self.subscriptions();
-        if subscriptions.inboxes.len() >= self.limits.streams {
-            return Err(LimitReached);
-        }
         let stream = subscriptions.next_stream;
         subscriptions.next_stream += 1;
-        let inbox = Arc::<Inbox>::default();
-        subscriptions.inboxes.insert(stream, Arc::clone(&inbox));
-        drop(subscriptions);
-        self.stream_opened.notify_one();
-        Ok(Subscription {
+        Subscription {
             dispatcher: Arc::clone(self),
             stream,
-            inbox,
+            has_slot: false,
+            inbox: Arc::default(),
             subscribed: BTreeMap::new(),
             dispatched: self.dispatched.subscribe(),
-        })
+        }
     }
 
     pub(super) fn watch_count(&self) -> usize {
@@ -216,6 +217,7 @@ impl Dispatcher {
 pub(super) struct Subscription {
     dispatcher: Arc<Dispatcher>,
     stream: u64,
+    has_slot: bool,
     inbox: Arc<Inbox>,
     /// The number of the stream's watches on each key or range.
     subscribed: BTreeMap<WatchedKeys, usize>,
@@ -223,6 +225,26 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
+    pub(super) fn has_slot(&self) -> bool {
+        self.has_slot
+    }
+
+    /// Must precede [`Self::add_keys`].
+    pub(super) fn take_slot(&mut self) -> Result<(), LimitReached> {
+        if self.has_slot {
+            return Ok(());
+        }
+        let mut subscriptions = self.dispatcher.subscriptions();
+        if subscriptions.inboxes.len() >= self.dispatcher.limits.streams {
+            return Err(LimitReached);
+        }
+        subscriptions.inboxes.insert(self.stream, Arc::clone(&self.inbox));
+        drop(subscriptions);
+        self.has_slot = true;
+        self.dispatcher.stream_opened.notify_one();
+        Ok(())
+    }
+
     pub(super) fn add_keys(&mut self, keys: &WatchedKeys) -> Result<(), LimitReached> {
         let limits = self.dispatcher.limits;
         {

@@ -35,6 +35,7 @@ use futures_util::{Stream, stream as streams};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::watch_server;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_kv::KvRequirement;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -125,14 +126,20 @@ impl<R: ReplicaApi> Watch<R> {
     where
         S: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
     {
+        // Subscribe before reading the state, so that no revocation is missed.
+        let auth_changes = self.replica.auth_changes();
         // Fail unless the replica is part of a cluster and has not stopped.
-        self.replica.local_image()?;
+        let image = self.replica.local_image()?;
+        let mut subscription = self.dispatcher.subscription_without_slot();
+        if self.guard.remaining_rights(&image, &credentials)(&KvRequirement::Authenticated) {
+            subscription.take_slot()?;
+        }
         let context = StreamContext {
             replica: self.replica.clone(),
             guard: self.guard.clone(),
             credentials,
-            auth_changes: self.replica.auth_changes().map_err(error::unavailable)?,
-            subscription: self.dispatcher.subscribe()?,
+            auth_changes: auth_changes.map_err(error::unavailable)?,
+            subscription,
             // A child token, so that thousands of streams do not contend for one lock.
             shutdown: self.shutdown.child_token(),
             leader_lost: requires_leader.then(|| self.replica.leader_lost()),

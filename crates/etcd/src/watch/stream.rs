@@ -4,6 +4,9 @@
 //! itself. Its requests are not read either, and its watches catch up from the history later. A watch's
 //! creation is confirmed before its first event, and no event follows its cancellation. As in etcd, a stream
 //! that the client has half-closed keeps delivering events.
+//!
+//! etcd's clients expect a denial as the response to a watch's creation, so a caller without a login can open a
+//! stream. Until it is permitted a watch, the stream takes none of the replica's slots, and it ends after a while.
 
 use std::future::{pending, ready};
 use std::hash::{BuildHasher, RandomState};
@@ -20,7 +23,7 @@ use quorate_machine::StateImage;
 use quorate_types::Revision;
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -37,7 +40,7 @@ use crate::convert::to_i64;
 use crate::deadline::REQUEST_TIMEOUT_MAX;
 use crate::error;
 use crate::gate::CutOffGate;
-use crate::limits::WATCHES_PER_STREAM_MAX;
+use crate::limits::{WATCH_WITHOUT_LOGIN_MAX, WATCHES_PER_STREAM_MAX};
 use crate::rejection::WatchRejection;
 use crate::replica_api::ReplicaApi;
 use crate::require_leader;
@@ -65,6 +68,8 @@ pub(super) struct WatchStream<R, S> {
     outgoing: ResponseQueue,
     progress: ProgressNotifier,
     ticks: Interval,
+    /// The stream ends at this time if it has no slot.
+    login_deadline: Instant,
     /// A watch was created while no leader could confirm that authentication is off. Its permissions were
     /// not checked, so the stream must end if authentication turns out to be on.
     has_unconfirmed_watch: bool,
@@ -113,6 +118,7 @@ where
             outgoing: ResponseQueue::default(),
             progress: ProgressNotifier::default(),
             ticks,
+            login_deadline: Instant::now() + WATCH_WITHOUT_LOGIN_MAX,
             has_unconfirmed_watch: false,
             gate: CutOffGate::default(),
             gate_rejection: CutOffGate::default().rejection(),
@@ -241,6 +247,9 @@ where
                 () = wait_dispatched(subscription, awaited) => Wakeup::Dispatched,
                 () = require_leader::wait_until_lost(leader_lost) => Wakeup::LeaderLost,
                 status = &mut self.gate_rejection, if !reads_history => Wakeup::Rejected(status),
+                () = async { Box::pin(sleep_until(self.login_deadline)).await }, if !subscription.has_slot() => {
+                    Wakeup::Rejected(error::watch_needs_login())
+                }
                 () = shutdown.cancelled() => Wakeup::Shutdown,
             }
         };
@@ -259,7 +268,8 @@ where
             let (key, range_end) = &watch.keys.bounds();
             permits(&KvRequirement::Read { key, range_end })
         });
-        are_permitted
+        let may_keep_slot = !context.subscription.has_slot() || permits(&KvRequirement::Authenticated);
+        (are_permitted && may_keep_slot)
             .then_some(())
             .ok_or_else(error::watches_unauthorized)
     }
@@ -304,15 +314,22 @@ where
         request: &WatchCreateRequest,
         permitted: Result<(), WatchRejection>,
     ) -> Result<(), Status> {
-        if permitted.is_err() {
-            note(Fact::DeniedWatch(&request.key));
+        match permitted {
+            Ok(()) => self.context.subscription.take_slot()?,
+            Err(_) => note(Fact::DeniedWatch(&request.key)),
         }
         let subscribed = self.subscribe(request, permitted);
         // Read the state after subscribing, so that the dispatcher delivers every newer change.
         let image = self.image()?;
+        // At an open port, etcd shows the revision to anyone.
+        let is_hidden = self.context.guard.is_closed && !self.context.subscription.has_slot();
         let response = WatchResponse {
             created: true,
-            ..self.response(image.kv_revision())
+            ..self.response(if is_hidden {
+                Revision(0)
+            } else {
+                image.kv_revision()
+            })
         };
         match subscribed {
             Ok((watch_id, watch)) => {
