@@ -7,6 +7,8 @@ use prost::Message;
 
 #[path = "build/method_lists.rs"]
 mod method_lists;
+#[path = "build/request_shapes.rs"]
+mod request_shapes;
 
 const SERVICES: &[&str] = &[
     "activity",
@@ -60,6 +62,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     std::fs::write(
         out.join("method_lists.rs"),
         method_lists::generate(&descriptors.file)?,
+    )?;
+    std::fs::write(
+        out.join("request_shapes.rs"),
+        request_shapes::generate(&descriptors.file)?,
     )?;
     tonic_prost_build::configure()
         .btree_map(".")

@@ -7,12 +7,14 @@ mod body;
 mod codec;
 mod detail;
 mod digest;
+mod entry_limit;
 mod timeout;
 
 pub use body::ChunkedBody;
 pub use codec::{BytesCodec, SmallBufferCodec, decode_error_status};
 pub use detail::{DetailError, decode_detail, decode_status, encode_status, overloaded, status_with_detail};
 pub use digest::digest_of_runs;
+pub use entry_limit::EntryLimit;
 pub use timeout::grpc_timeout;
 
 /// Messages, clients and servers of package `quorate.v1`.

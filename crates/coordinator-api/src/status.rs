@@ -11,7 +11,7 @@ use quorate_coordinator::CoordinatorRejection;
 use quorate_machine::Rejection;
 use quorate_replica::{Leadership, MemberError, TimestampError, TransferError, Unavailable};
 use quorate_types::Term;
-use quorate_types::limits::REQUEST_BYTES_MAX;
+use quorate_types::limits::{REQUEST_BYTES_MAX, REQUEST_ENTRIES_MAX};
 use tonic::{Code, Status};
 
 use crate::auth::AuthError;
@@ -169,11 +169,18 @@ pub(crate) fn member_error(error: &MemberError, leadership: &Leadership) -> Stat
     with_reason(reason, message)
 }
 
+pub(crate) fn too_many_entries() -> Status {
+    let why = format!("has more than {REQUEST_ENTRIES_MAX} entries in its lists; send less at once");
+    malformed(Malformed::new("request", why))
+}
+
 /// Maps an error from reading a request to a malformed-request status. Returns `None` if the stream broke.
 pub(crate) fn decode_error(status: &Status) -> Option<Status> {
     let why = match status.code() {
         Code::OutOfRange => format!("is larger than {REQUEST_BYTES_MAX} bytes; send less at once"),
         Code::Internal => format!("cannot be decoded: {}", status.message()),
+        // The request's body has failed with `too_many_entries`.
+        Code::InvalidArgument => return Some(status.clone()),
         _ => return None,
     };
     Some(malformed(Malformed::new("request", why)))

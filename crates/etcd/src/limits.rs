@@ -17,6 +17,9 @@ pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + MESSAGE_OVERHEAD_BYTES;
 /// The default limit on each of a transaction's compares, success operations and failure operations. A nested
 /// transaction has this limit minus the longest of those lists. [`crate::Settings`] can override it.
 pub const TXN_OPS_MAX: usize = 128;
+/// The limit on the entries of all lists in a request, including those of nested transactions. It rises to three times
+/// the configured limit on each list.
+pub const REQUEST_ENTRIES_MAX: usize = 65_536;
 /// The maximum nesting depth of transactions, counting the outermost. Replicas limit the nesting of the
 /// commands and results that they decode, and an undecodable log entry would stop them. This stays far below
 /// that limit.

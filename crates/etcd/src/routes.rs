@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use http::HeaderValue;
+use quorate_api::EntryLimit;
 use quorate_api::etcdserverpb::auth_server::AuthServer;
 use quorate_api::etcdserverpb::cluster_server::ClusterServer;
 use quorate_api::etcdserverpb::kv_server::KvServer;
@@ -25,6 +27,7 @@ use crate::auth::TokenChecker;
 use crate::convert::member::Scheme;
 use crate::go_client::GoLogin;
 use crate::proxy::HELLO_PATH;
+use crate::rejection::BadRequest;
 use crate::replica_api::ReplicaApi;
 use crate::settings::Settings;
 use crate::{
@@ -104,6 +107,7 @@ pub fn routes(
     // The gate rejects calls while this replica has lost contact with the leader.
     let contact = replica.contact();
     let shared = Arc::new((replica, contact));
+    let entries_max = settings.request_entries();
     let call_layer = middleware::from_fn(move |mut request: Request, next: Next| {
         let shared = Arc::clone(&shared);
         async move {
@@ -111,9 +115,9 @@ pub fn routes(
             wait_for_start(replica, &mut request).await;
             rescue::mark_if_needed(replica, &mut request).await;
             let login = GoLogin::of(request.uri().path(), request.headers());
-            let handler = |request: Request| async move {
+            let handler = move |request: Request| async move {
                 require_leader::admit(replica, request.headers()).await?;
-                Ok(next.run(request).await)
+                Ok(next.run(limit_entries(request, entries_max)).await)
             };
             match gate::intercept(contact, request, handler).await.flatten() {
                 Ok(response) => {
@@ -130,6 +134,18 @@ pub fn routes(
         }
     });
     Routes::from(routes.into_axum_router().layer(call_layer))
+}
+
+fn limit_entries(request: Request, entries_max: usize) -> Request {
+    let path = request.uri().path();
+    let Some(limit) = EntryLimit::of(path, entries_max) else {
+        return request;
+    };
+    let error: fn() -> Status = match path {
+        "/etcdserverpb.KV/Txn" => || error::invalid(BadRequest::TooManyOps),
+        _ => || error::invalid(BadRequest::TooLarge),
+    };
+    request.map(|body| Body::new(limit.enforce(body, error)))
 }
 
 /// Delays a call while the replica forms its cluster or loads its state. The client port is already open, so

@@ -32,6 +32,10 @@ impl Settings {
         self.request_bytes() + limits::MESSAGE_OVERHEAD_BYTES
     }
 
+    pub(crate) fn request_entries(&self) -> usize {
+        limits::REQUEST_ENTRIES_MAX.max(self.txn_ops_max.saturating_mul(3))
+    }
+
     pub(crate) fn request_bytes(&self) -> usize {
         self.request_bytes_max.min(limits::REQUEST_BYTES_CEILING)
     }

@@ -22,7 +22,7 @@ pub(crate) const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 pub(crate) const TOO_LARGE: &str = "grpc: received message larger than max";
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// The messages of one direction of a stream. An error is the last item.
 pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;

@@ -15,6 +15,8 @@ pub const COMMAND_BYTES_MAX: usize = 1_572_864;
 pub const PROPOSAL_BYTES_MAX: usize = 11 * 1024 * 1024;
 /// Largest gRPC message that clients may send, bytes: a command and its envelope.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 65_536;
+/// Entries of all lists and maps in such a message. A full message of reports, each with all its index files, fits.
+pub const REQUEST_ENTRIES_MAX: usize = 150_000;
 /// Largest gRPC message between replicas, bytes: several commands travel in one.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Largest record in a snapshot or backup file, bytes. A larger one is written in parts.
@@ -231,6 +233,7 @@ mod tests {
     // These limits depend on each other.
     const _: () = assert!(COMMAND_BYTES_MAX < APPEND_BYTES_MAX);
     const _: () = assert!(APPEND_BYTES_MAX + PROPOSAL_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
+    const _: () = assert!(REPORTS_PER_MESSAGE_MAX * (1 + INDEX_FILES_MAX) < REQUEST_ENTRIES_MAX);
     const _: () = assert!(PAGE_ROWS_DEFAULT <= PAGE_ROWS_MAX);
     const _: () = assert!(SHARDS_MAX <= PHYSICAL_CHANNELS);
     const _: () = assert!(COMMAND_BYTES_MAX < WATCH_HISTORY_BYTES);

@@ -233,6 +233,20 @@ async fn max_txn_ops_limits_the_size_of_a_transaction() {
         rejected.message(),
         "etcdserver: too many operations in txn request"
     );
+
+    // No list is too long, but all together are. They are counted first, or the error would be about an empty operation.
+    let nested = |ops: Vec<RequestOp>| TxnRequest {
+        success: ops,
+        ..TxnRequest::default()
+    };
+    let op = RequestOp {
+        request: Some(Op::RequestTxn(nested(vec![RequestOp::default(); 400]))),
+    };
+    let counted = with_timeout(keys.txn(nested(vec![op; 400]))).await.unwrap_err();
+    assert_eq!(
+        (counted.code(), counted.message()),
+        (rejected.code(), rejected.message())
+    );
 }
 
 #[test]

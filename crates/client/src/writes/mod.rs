@@ -13,7 +13,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use prost::Message;
+use quorate_api::{EntryLimit, v1};
 use quorate_host::entropy;
+use quorate_types::limits::REQUEST_ENTRIES_MAX;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
@@ -75,6 +78,7 @@ impl Writes {
     /// other write.
     pub async fn send<W: DeduplicatedWrite>(&self, write: W) -> Result<PendingWrite<W::Answer>, Error> {
         check_size(&write)?;
+        check_entries(&write)?;
         let started = Instant::now();
         let call_timeout = self.handle.call_timeout();
         let deadline = started + call_timeout;
@@ -216,4 +220,18 @@ impl Writes {
         }
         self.submit(queued)
     }
+}
+
+/// The server would end the whole stream for such a write, which delays the others.
+fn check_entries(write: &impl DeduplicatedWrite) -> Result<(), Error> {
+    let limit = EntryLimit::of("/quorate.v1.Writes/Write", REQUEST_ENTRIES_MAX);
+    let Some(limit) = limit.filter(|limit| limit.applies_to(write.encoded_len())) else {
+        return Ok(());
+    };
+    let write = Some(write.clone().streamed());
+    if limit.is_exceeded_by(&v1::WriteRequest { tag: 0, write }.encode_to_vec()) {
+        let why = format!("has more than {REQUEST_ENTRIES_MAX} entries in its lists; send smaller requests");
+        return Err(Error::invalid("request", why));
+    }
+    Ok(())
 }

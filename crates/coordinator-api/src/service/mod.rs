@@ -30,13 +30,13 @@ mod writes;
 use std::sync::Arc;
 
 use axum::body::Body;
-use quorate_api::v1;
+use quorate_api::{EntryLimit, v1};
 use quorate_coordinator::LeaseId;
 use quorate_replica::Replica;
 use quorate_server::{Lifecycle, RequestLog, Services};
-use quorate_types::limits::REQUEST_BYTES_MAX;
+use quorate_types::limits::{REQUEST_BYTES_MAX, REQUEST_ENTRIES_MAX};
 use tonic::service::Routes;
-use tower::util::MapResponseLayer;
+use tower::util::{MapRequestLayer, MapResponseLayer};
 
 use crate::auth::Authorizer;
 use crate::context::ServiceContext;
@@ -131,9 +131,19 @@ pub fn start(
         .add_service(with_limit!(writes_server::WritesServer, writes));
     let router = unary::routes(routes.into_axum_router(), &context);
     let router = pool_routes::add(router, context, Arc::clone(&authorizer), lifecycle);
-    let router = router.layer(MapResponseLayer::new(status::add_error_detail::<Body>));
+    let router = router.layer((
+        MapRequestLayer::new(limit_entries),
+        MapResponseLayer::new(status::add_error_detail::<Body>),
+    ));
     Services {
         routes: access::add_checks(router, authorizer).into(),
         session_stream_lookup: Box::new(move |session| registry.has_stream(LeaseId(session))),
+    }
+}
+
+fn limit_entries(request: http::Request<Body>) -> http::Request<Body> {
+    match EntryLimit::of(request.uri().path(), REQUEST_ENTRIES_MAX) {
+        Some(limit) => request.map(|body| Body::new(limit.enforce(body, status::too_many_entries))),
+        None => request,
     }
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_api::EntryLimit;
 use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest};
+use quorate_etcd::limits::REQUEST_ENTRIES_MAX;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -53,6 +55,11 @@ impl DeclaredKeys {
         activity: &Arc<ClientActivity>,
     ) {
         if self.0.is_empty() {
+            return;
+        }
+        // A standby sends no such transaction, and decoding it would take a hundred times its size.
+        let message = request.get(grpc::PREFIX_BYTES..).unwrap_or_default();
+        if EntryLimit::of(path, REQUEST_ENTRIES_MAX).is_some_and(|limit| limit.is_exceeded_by(message)) {
             return;
         }
         let op = match path {

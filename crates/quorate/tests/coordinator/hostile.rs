@@ -188,6 +188,17 @@ async fn oversized_requests_are_rejected_before_they_are_proposed() {
         .await
         .unwrap_err();
     assert_eq!(malformed_field(&status), "request");
+    let many = v1::AlterDatabaseRequest {
+        remove: vec![String::new(); 150_001],
+        ..Default::default()
+    };
+    let status = root.alter_database(many.clone()).await.unwrap_err();
+    assert_eq!(malformed_field(&status), "request");
+    assert!(status.message().contains("150000 entries"), "{status:?}");
+    let Err(error) = cluster.client().writes().send(many).await else {
+        panic!("the client sends a write that would end its stream");
+    };
+    assert!(error.to_string().contains("150000 entries"), "{error}");
     let status = root
         .create_database(database(&"x".repeat(100_000)))
         .await
