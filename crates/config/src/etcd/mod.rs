@@ -11,6 +11,7 @@ mod table;
 mod tests;
 mod tls;
 mod yaml_file;
+mod yaml_limits;
 
 pub use cluster::{Cluster, replicas_from_etcdutl_flags};
 pub use flags::{CommandLine, Flags, parse_command_line};

@@ -489,3 +489,25 @@ fn an_invalid_yaml_file_is_rejected_with_the_reason() {
         assert!(why.contains(want), "{yaml}: {why}");
     }
 }
+
+#[test]
+fn a_file_may_have_aliases_but_not_grow_without_bound() {
+    let member = read_file("name: &name a\ndata-dir: *name\n", "").unwrap();
+    assert_eq!(member.settings.data_dir, Path::new("a"));
+
+    let ten_times = |level: usize| format!("a{}: &a{0} [{}]\n", level + 1, format!("*a{level},").repeat(10));
+    let aliases: String = (0..9).map(ten_times).collect();
+    let long = "x".repeat(100_000);
+    for (yaml, want) in [
+        (format!("a0: &a0 x\n{aliases}"), "too many values or aliases"),
+        (format!("a: &a {long}\nb: [{}]", "*a,".repeat(50)), "by line 2"),
+        (
+            format!("a:\n{}", "- ".repeat(100_000)),
+            "more than 32 levels deep at line 2",
+        ),
+        ("a: [".to_owned(), "is not valid YAML"),
+    ] {
+        let error = read_file(&yaml, "").map(drop).unwrap_err();
+        assert!(error.contains(want), "{error}");
+    }
+}

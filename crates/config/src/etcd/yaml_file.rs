@@ -4,6 +4,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 use super::flags::Flags;
 use super::table::{self, Flag};
+use super::yaml_limits;
 use crate::value::excerpt;
 
 const DURATIONS: [&str; 4] = [
@@ -17,6 +18,7 @@ const PEER_TLS: &str = "peer-transport-security";
 
 /// Parses the text of the file called `name`, and adds a warning for each unknown key, which etcd ignores too.
 pub(super) fn parse(text: &str, name: &str, warnings: &mut Vec<String>) -> Result<Flags, String> {
+    yaml_limits::check(text).map_err(|why| format!("{name} {why}"))?;
     let documents = YamlLoader::load_from_str(text);
     let documents = documents.map_err(|error| format!("{name} is not valid YAML: {error}"))?;
     let mut reader = Reader {
