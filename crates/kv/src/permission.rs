@@ -10,6 +10,7 @@ mod tests;
 
 use bytes::Bytes;
 
+use crate::auth::ranges::{self, End};
 use crate::auth::row::{KvAccess, KvUser};
 use crate::auth::{KV_ROOT, KvCaller, require};
 use crate::rejection::KvAuthError;
@@ -115,9 +116,16 @@ impl KvStore {
         Ok(())
     }
 
+    /// Checks every key of the lease. One step passes all keys within a permitted range.
     fn permits_lease(&self, user: &KvUser, access: KvAccess, lease: i64) -> Result<(), KvAuthError> {
-        let auth = self.auth();
-        self.lease_keys(lease)
-            .try_for_each(|key| auth.check_access(user, access, key, &SINGLE_KEY))
+        let mut from: &[u8] = &[];
+        while let Some(key) = self.first_lease_key_from(lease, from) {
+            match ranges::reach(self.auth().ranges_of(user, access), key) {
+                Some(End::Before(end)) => from = end,
+                Some(End::Unbounded) => break,
+                None => return Err(KvAuthError::PermissionDenied),
+            }
+        }
+        Ok(())
     }
 }

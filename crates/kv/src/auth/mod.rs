@@ -10,7 +10,7 @@
 pub(crate) mod ranges;
 pub(crate) mod row;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -47,28 +47,43 @@ struct DecodedRows {
     roles: OrdMap<String, Arc<Role>>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The first check that needs a role's ranges builds them, so that a series of grants does not sort them each time.
+#[derive(Debug)]
 struct Role {
     permissions: Vec<KvPermission>,
-    read: Ranges,
-    write: Ranges,
+    read: OnceLock<Ranges>,
+    write: OnceLock<Ranges>,
 }
 
 impl Role {
     fn new(permissions: Vec<KvPermission>) -> Self {
-        let ranges = |access| {
-            let matching = permissions
-                .iter()
-                .filter(|permission| permission.access.includes(access));
-            Ranges::new(matching.map(|permission| (&permission.key, &permission.range_end)))
-        };
         Self {
-            read: ranges(KvAccess::Read),
-            write: ranges(KvAccess::Write),
             permissions,
+            read: OnceLock::new(),
+            write: OnceLock::new(),
         }
     }
+
+    fn ranges(&self, access: KvAccess) -> &Ranges {
+        let (ranges, access) = match access {
+            KvAccess::Read => (&self.read, KvAccess::Read),
+            KvAccess::Write | KvAccess::ReadWrite => (&self.write, KvAccess::Write),
+        };
+        ranges.get_or_init(|| {
+            let all = self.permissions.iter();
+            let matching = all.filter(|permission| permission.access.includes(access));
+            Ranges::new(matching.map(|permission| (&permission.key, &permission.range_end)))
+        })
+    }
 }
+
+impl PartialEq for Role {
+    fn eq(&self, other: &Self) -> bool {
+        self.permissions == other.permissions
+    }
+}
+
+impl Eq for Role {}
 
 /// A write of one auth row. `None` deletes the row.
 pub(crate) enum AuthWrite {
@@ -264,14 +279,17 @@ impl KvAuth {
         key: &[u8],
         range_end: &Bytes,
     ) -> Result<(), KvAuthError> {
+        require(ranges::cover(self.ranges_of(user, access), key, range_end))
+    }
+
+    /// The keys to which each of the user's roles grants `access`.
+    pub(crate) fn ranges_of<'a>(
+        &'a self,
+        user: &'a KvUser,
+        access: KvAccess,
+    ) -> impl Iterator<Item = &'a Ranges> + Clone {
         let roles = user.roles.iter().filter_map(|role| self.decoded.roles.get(role));
-        let sets = roles.map(|role| -> &Ranges {
-            match access {
-                KvAccess::Read => &role.read,
-                KvAccess::Write | KvAccess::ReadWrite => &role.write,
-            }
-        });
-        require(ranges::cover(sets, key, range_end))
+        roles.map(move |role| role.ranges(access))
     }
 }
 

@@ -4,8 +4,9 @@
 
 use bytes::Bytes;
 
+/// The exclusive end of a range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+pub(crate) enum End {
     Before(Bytes),
     Unbounded,
 }
@@ -68,6 +69,11 @@ impl Ranges {
     }
 }
 
+/// The furthest end of any range that contains `key`.
+pub(crate) fn reach<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a End> {
+    sets.filter_map(|set| set.end_of_range_containing(key)).max()
+}
+
 /// Whether the sets together contain every key of a range. Even for an empty range, they must contain `key`.
 pub(crate) fn cover<'a>(
     sets: impl Iterator<Item = &'a Ranges> + Clone,
@@ -77,12 +83,8 @@ pub(crate) fn cover<'a>(
     let wanted = End::new(key, range_end);
     let mut at = key;
     loop {
-        // Advance to the furthest end of any range that contains `at`. Each step passes at least one range.
-        let Some(reached) = sets
-            .clone()
-            .filter_map(|set| set.end_of_range_containing(at))
-            .max()
-        else {
+        // Each step passes at least one range.
+        let Some(reached) = reach(sets.clone(), at) else {
             return false;
         };
         match reached {

@@ -279,3 +279,34 @@ fn outdated_credentials_are_rejected() {
         );
     }
 }
+
+#[test]
+fn a_lease_is_permitted_exactly_if_each_of_its_keys_is() {
+    // Every set of keys at the ends of the ranges gets a lease, between two leases with other keys.
+    let keys = ["0", "a", "k", "k\0", "l", "m", "x", "z"];
+    for set in 0..1_u32 << keys.len() {
+        let mut store = state();
+        let is_in_set = |(index, _): &(usize, &str)| (set >> *index) & 1 == 1;
+        let chosen = keys.into_iter().enumerate().filter(is_in_set);
+        for lease in [3, 4] {
+            store.grant(lease, 60, None);
+        }
+        for (lease, key) in chosen.map(|(_, key)| (3, key)).chain([(4, "n")]) {
+            let value = bytes("v");
+            store.put(&bytes(key), RowWrite { value, lease });
+            store.commit();
+        }
+        for name in ["writer", "reader", "both", "nobody"] {
+            let (auth, user) = (store.auth(), store.auth().user(name).expect("a user"));
+            for access in [KvAccess::Read, KvAccess::Write] {
+                let mut keys = store.lease_keys(3);
+                let want = keys.try_for_each(|key| auth.check_access(user, access, key, &SINGLE_KEY));
+                assert_eq!(
+                    store.permits_lease(user, access, 3),
+                    want,
+                    "{set:b} {name} {access:?}"
+                );
+            }
+        }
+    }
+}

@@ -157,6 +157,12 @@ impl Leases {
             .map(|(_, key)| key)
     }
 
+    /// The first key of a lease that is not below `from`.
+    pub(crate) fn first_key_from(&self, lease: i64, from: &[u8]) -> Option<&SharedKey> {
+        let (attached_to, key) = self.attached.get_next(&(lease, SharedKey::from(from)))?;
+        (*attached_to == lease).then_some(key)
+    }
+
     /// All keys that are attached to any lease.
     pub(crate) fn leased_keys(&self) -> impl Iterator<Item = &SharedKey> + use<'_> {
         self.attached.iter().map(|(_, key)| key)

@@ -265,6 +265,10 @@ impl KvStore {
         self.leases.keys(lease)
     }
 
+    pub(crate) fn first_lease_key_from(&self, lease: i64, from: &[u8]) -> Option<&SharedKey> {
+        self.leases.first_key_from(lease, from)
+    }
+
     /// Grants a lease. The id must be unused. The revision of the keys does not change.
     pub(crate) fn grant(&mut self, lease: i64, ttl_s: u64, secret_hash: Option<u64>) -> KvLease {
         self.leases.grant(lease, ttl_s, secret_hash)
