@@ -8,6 +8,10 @@ use http::Response;
 use quorate_kv::{KvAlarmKind, KvAuthError, KvRejection};
 use quorate_machine::Rejection;
 use quorate_replica::{MemberError, TransferError, Unavailable};
+use quorate_types::limits::{
+    KV_AUTH_NAME_BYTES_MAX, KV_PERMISSION_BYTES_PER_ROLE_MAX, KV_PERMISSIONS_PER_ROLE_MAX, KV_ROLES_MAX,
+    KV_ROLES_PER_USER_MAX, KV_USERS_MAX,
+};
 use tonic::{Code, Status};
 
 use crate::rejection::{AdminError, BadRequest, ConcurrencyError, Denied, WatchRejection};
@@ -149,10 +153,18 @@ pub(crate) fn auth(rule: KvAuthError) -> Status {
         }
         KvAuthError::OldRevision => (Code::InvalidArgument, "revision of auth store is old"),
         KvAuthError::InvalidManagement => (Code::InvalidArgument, "invalid auth management"),
-        // A limit on users, roles or permissions was reached. etcd has no such limits.
-        KvAuthError::Limit => return too_many_requests(),
+        KvAuthError::Limit => return auth_limit(),
     };
     Status::new(code, format!("{ETCD_PREFIX}{text}"))
+}
+
+/// etcd has no such limits. A retry does not help.
+fn auth_limit() -> Status {
+    Status::failed_precondition(format!(
+        "{ETCD_PREFIX}the change exceeds a limit: {KV_USERS_MAX} users, {KV_ROLES_MAX} roles, \
+         {KV_ROLES_PER_USER_MAX} roles of a user, {KV_PERMISSIONS_PER_ROLE_MAX} permissions or \
+         {KV_PERMISSION_BYTES_PER_ROLE_MAX} bytes of their keys in a role, or {KV_AUTH_NAME_BYTES_MAX} bytes in a name"
+    ))
 }
 
 pub(crate) fn denied(denied: Denied) -> Status {

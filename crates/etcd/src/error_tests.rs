@@ -252,3 +252,10 @@ fn tonics_decode_errors_get_the_messages_of_grpc_for_go() {
     let response = with_go_decode_errors(Response::new(String::from("a response")));
     assert_eq!(response.body(), "a response");
 }
+
+#[test]
+fn a_limit_on_permissions_is_named_and_not_temporary() {
+    let status = auth(KvAuthError::Limit);
+    assert_eq!(status.code(), FailedPrecondition);
+    assert!(status.message().contains("10000 permissions"), "{status:?}");
+}
