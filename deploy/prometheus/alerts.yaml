@@ -303,6 +303,17 @@ groups:
             {{ $labels.job }} {{ $labels.namespace }} rejects writes that add data. Free space on the replicas' volumes,
             grow them, or delete data and compact.
 
+      - alert: QuorateSharedLimitNear
+        expr: max by (job, namespace, limit) (quorate_shared_limit_used_ratio) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A limit that all users share is almost reached
+          description: >-
+            {{ $labels.job }} {{ $labels.namespace }} uses {{ $value | humanizePercentage }} of its limit on {{ $labels.limit }}.
+            At the limit, no user can add any. Remove those that are not needed.
+
       - alert: QuorateCertificateExpiring
         expr: quorate_certificates_expiring > 0
         for: 5m

@@ -185,6 +185,20 @@ tests:
                 quorate  rejects writes that add data. Free space on the replicas' volumes, grow them, or delete data
                 and compact.
 
+  # The pools approach their limit, and the users do not.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_shared_limit_used_ratio{job="quorate", instance="a", limit="pools"}'
+        values: 0.9x10
+      - series: 'quorate_shared_limit_used_ratio{job="quorate", instance="a", limit="etcd_users"}'
+        values: 0.7x10
+    promql_expr_test:
+      - expr: count by (limit) (ALERTS{alertname="QuorateSharedLimitNear", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - labels: '{limit="pools"}'
+            value: 1
+
   # One replica's certificate is overdue, and is renewed after ten minutes.
   - interval: 1m
     input_series:

@@ -48,7 +48,7 @@ pub use object_id::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
 };
 pub use pool::command::{PoolChange, PoolCommand, RunReport};
-pub use pool::row::{POOL_WEIGHT_MAX, PoolItem};
+pub use pool::row::{POOL_WEIGHT_MAX, POOLS_MAX, PoolItem, TOTAL_BYTES_MAX as POOLS_BYTES_MAX};
 pub use reads::health::{SetAsideWork, SickWorker};
 pub use reads::pools::{PoolSummary, PoolView};
 pub use reads::transitions::HealthTransition;

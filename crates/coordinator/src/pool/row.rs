@@ -8,11 +8,12 @@ use crate::object_id::LeaseId;
 use crate::txn::Txn;
 use crate::work::{drains, faults, policy};
 
-pub(crate) const POOLS_MAX: usize = 256;
+/// The limit on the number of pools.
+pub const POOLS_MAX: usize = 256;
 pub(crate) const ITEMS_MAX: usize = 100_000;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
-/// The limit on the [size](PoolItem::bytes) of the items of all pools.
-pub(crate) const TOTAL_BYTES_MAX: usize = 256 << 20;
+/// The limit on the size of the items of all pools, each with its key, its payload and an overhead.
+pub const TOTAL_BYTES_MAX: usize = 256 << 20;
 /// The highest weight of a pool's item, and the highest capacity of its worker.
 pub const POOL_WEIGHT_MAX: u64 = 1_000_000;
 /// About the size of an item's other rows.

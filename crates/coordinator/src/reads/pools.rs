@@ -53,6 +53,11 @@ impl CoordinatorState {
         row::all(&self.metadata.rows).map(|pool| self.view(pool))
     }
 
+    /// What each pool counts towards the limit on the bytes of all pools.
+    pub fn pool_sizes(&self) -> impl Iterator<Item = u64> + use<'_> {
+        row::all(&self.metadata.rows).map(|pool| pool.bytes)
+    }
+
     /// The pool in which a session is live.
     pub fn pool_of_session(&self, session: LeaseId) -> Option<PoolView> {
         Some(self.view(row::of_session(&self.metadata.rows, session)?))

@@ -218,7 +218,8 @@ impl KvAuth {
         self.decoded.users.iter().map(|(name, user)| (&name[..], &**user))
     }
 
-    pub(crate) fn user_count(&self) -> usize {
+    /// The number of users.
+    pub fn user_count(&self) -> usize {
         self.decoded.users.len()
     }
 
@@ -232,7 +233,8 @@ impl KvAuth {
         self.decoded.roles.keys().map(|name| &name[..])
     }
 
-    pub(crate) fn role_count(&self) -> usize {
+    /// The number of roles.
+    pub fn role_count(&self) -> usize {
         self.decoded.roles.len()
     }
 }

@@ -17,6 +17,7 @@ mod lifecycle;
 mod memory;
 mod peer_server;
 pub(crate) mod reports;
+mod shared_limits;
 mod start;
 pub(crate) mod status;
 mod term_writes;

@@ -11,7 +11,7 @@ use quorate_types::{ClusterId, Index, Member, MemberName, NodeId, Revision};
 use super::components::Components;
 use super::handle::Replica;
 use super::unequal_settings;
-use super::{disk_space, health_status};
+use super::{disk_space, health_status, shared_limits};
 use crate::base::fault::Fault;
 use crate::base::leadership::{LeaderChange, Leadership, Role};
 use crate::base::metrics::Gauge;
@@ -191,6 +191,9 @@ impl Replica {
             status.warnings.extend(disk_space::warnings(components));
             status.warnings.extend(health_status::warnings(components));
             status.warnings.extend(unequal_settings::warnings(components));
+            status
+                .warnings
+                .extend(shared_limits::warnings(&components.applied_state.image()));
             status.warnings.extend(components.proposer.clock.skew_warning());
             if let Some(warnings) = inner.program_warnings.get() {
                 status
@@ -345,6 +348,7 @@ impl Replica {
         let mut gauges = gauges(&self.status(), self.is_ready());
         if let Some(components) = self.inner().bootstrap.components() {
             gauges.push(unassigned_work_gauge(&components.applied_state.image()));
+            gauges.push(shared_limits::gauge(&components.applied_state.image()));
             gauges.extend(self.memory_gauges());
             gauges.extend(disk_space::gauges(components));
             gauges.extend(health_status::gauges(components));

@@ -36,6 +36,7 @@ mod relocation;
 mod repairs;
 mod restored_epochs;
 mod reverted_disks;
+mod shared_limits;
 mod sick_followers;
 mod slow_connections;
 mod slow_disks;
