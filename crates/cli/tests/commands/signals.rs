@@ -77,6 +77,8 @@ fn a_containers_first_process_ends_on_a_signal() {
         .status()
         .is_ok_and(|status| status.success())
     {
+        let is_required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
+        assert!(!is_required, "this user cannot create a PID namespace");
         return eprintln!("skipped: this user cannot create a PID namespace");
     }
     for (line, signal, code) in [
