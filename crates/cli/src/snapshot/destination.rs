@@ -1,9 +1,9 @@
 //! Where a command's output goes. A link is followed, and only a regular file is ever replaced.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::temporary::io_failure;
@@ -51,9 +51,22 @@ impl Destination {
     }
 }
 
+fn stdout_file() -> io::Result<File> {
+    io::stdout().as_fd().try_clone_to_owned().map(File::from)
+}
+
+/// A shell creates the file of a redirection by its umask, which usually lets every user read it.
+pub(super) fn make_stdout_private() {
+    if let Ok(file) = stdout_file()
+        && file.metadata().is_ok_and(|found| found.is_file())
+    {
+        // Another user's file, or one on a file system without modes, stays as it is.
+        let _ = file.set_permissions(Permissions::from_mode(0o600));
+    }
+}
+
 fn is_stdout(found: &Metadata) -> bool {
-    let stdout = io::stdout().as_fd().try_clone_to_owned();
-    let stdout = stdout.and_then(|stdout| File::from(stdout).metadata());
+    let stdout = stdout_file().and_then(|stdout| stdout.metadata());
     stdout.is_ok_and(|stdout| (stdout.dev(), stdout.ino()) == (found.dev(), found.ino()))
 }
 

@@ -10,7 +10,7 @@ use quorate_client::{SnapshotDownload, v1};
 use quorate_types::format_error_chain;
 use tokio::time::{Instant, sleep};
 
-use super::destination::{Destination, persist_failure};
+use super::destination::{Destination, make_stdout_private, persist_failure};
 use super::retention::Retention;
 use super::temporary::{TempFile, io_failure};
 use super::view::{BackupView, format_size};
@@ -31,7 +31,10 @@ pub(super) async fn run(path: &Path, force: bool, connection: &ConnectionFlags) 
                 "standard output is a terminal; redirect it, or name a file".to_owned(),
             ));
         }
-        Destination::Stdout => return stream(&mut io::stdout(), "standard output", connection).await,
+        Destination::Stdout => {
+            make_stdout_private();
+            return stream(&mut io::stdout(), "standard output", connection).await;
+        }
         Destination::Pipe => {
             let pipe = File::options().write(true).open(path);
             let mut pipe = pipe.map_err(|error| io_failure("open", path, &error))?;

@@ -1,7 +1,7 @@
 //! Tests where `quorate snapshot save` writes: beside other saves, and through pipes and links.
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
@@ -76,6 +76,20 @@ async fn a_path_can_be_a_pipe() {
     assert!(saved.status.success() && stdout.is_symlink());
     fs::write(&received, saved.stdout).unwrap();
     assert_whole(&received);
+
+    // As after `> received`, under the usual umask.
+    fs::set_permissions(&received, fs::Permissions::from_mode(0o644)).unwrap();
+    let mut save = cluster.command(&["snapshot", "save", "-"]);
+    let saved = save
+        .stdout(fs::File::create(&received).unwrap())
+        .output()
+        .unwrap();
+    assert!(saved.status.success(), "{saved:?}");
+    assert_whole(&received);
+    assert_eq!(
+        fs::metadata(&received).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
 
     let export = ["snapshot", "export", text(&received), text(&pipe), "--force"];
     run_quorate(&export).assert_failed(2, &export);
