@@ -129,7 +129,7 @@ async fn check_backup_of_version(version: &str) {
     let restored_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let replicas = replica_list(cluster.processes());
     for process in cluster.processes() {
-        // The later backups have a table, whose history a restore would otherwise compact.
+        // A restore would otherwise compact the history.
         let restored = restore_with(&backup, process, &replicas, &["--keep-history"]);
         assert_eq!(restored["content_digest"], recorded["content_digest"]);
     }

@@ -145,7 +145,7 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     let list = replica_list(other.processes());
     let mut new_ids = Vec::new();
     for process in other.processes() {
-        let restored = restore(&file, process, &list);
+        let restored = restore_with(&file, process, &list, &["--keep-history"]);
         assert_eq!(restored["content_digest"], found["content_digest"]);
         new_ids.push(restored["cluster_id"].clone());
     }
@@ -273,9 +273,9 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
         );
         fs::remove_dir_all(&copy).unwrap();
     }
-    // The log ends either where it did before, or one entry later if the recovery completed.
+    // The log ends either where it did before, or two entries later if the recovery completed.
     let (first, last) = (log_ends.first().unwrap(), log_ends.last().unwrap());
-    assert!(log_ends.len() == 2 && last - first == 1, "{log_ends:?}");
+    assert!(log_ends.len() == 2 && last - first == 2, "{log_ends:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -333,7 +333,7 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
         "nothing was changed"
     );
     assert_recovery_is_atomic(&data, survivor.name(), directory.path());
-    let recovered = run_for_json(&[&recover[..], &["--yes"]].concat());
+    let recovered = run_for_json(&[&recover[..], &["--yes", "--keep-history"]].concat());
     assert_eq!(recovered["client_address"], Value::from(address.clone()));
     let kept = recovered["kept"].as_str().unwrap();
     assert_eq!(fs::read(Path::new(kept).join("IDENTITY")).unwrap(), identity);

@@ -37,6 +37,9 @@ pub(crate) struct Arguments {
     /// The copied data directory of this replica
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    /// Keep the revision and the history. A client that resumes a watch can then miss writes
+    #[arg(long)]
+    keep_history: bool,
     /// Do not ask for confirmation; required without a terminal
     #[arg(long)]
     yes: bool,
@@ -69,6 +72,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             "nothing was changed; add --yes to fork this directory".to_owned(),
         ));
     }
+    let copy = copy.keep_history(arguments.keep_history);
     let forked = copy.fork(&members, &source).await.map_err(|error| match &error {
         ForkError::Recover(error) => recover::to_failure(error),
         _ => Failure::Usage(format_error_chain(&error)),

@@ -93,9 +93,9 @@ struct Prepare {
         requires = "peers_dns"
     )]
     restore: Option<PathBuf>,
-    /// Raise the revision this far above every earlier one, and compact the history; 0 does neither
-    #[arg(long, value_name = "AMOUNT", default_value_t = 0)]
-    bump_revision: u64,
+    /// Add this to the backup's revision before the new cluster raises it; 0 keeps the revision and the history
+    #[arg(long, value_name = "AMOUNT")]
+    bump_revision: Option<u64>,
     /// Recover from this pod's data; any other pod starts empty
     #[arg(long, value_name = "POD", conflicts_with = "restore")]
     survivor: Option<String>,
@@ -214,10 +214,8 @@ async fn restore(request: prepare::Restore) -> Result<(), Error> {
         name: request.name,
         replicas: request.replicas,
         token: Some(request.token),
-        bump_revision: request.bump_revision,
-        target_revision: request.target_revision,
-        // The chart's `bumpRevision` decides.
-        keep_history: true,
+        bump_revision: request.bump_revision.filter(|amount| *amount > 0),
+        raise_revision: Some(request.bump_revision != Some(0)),
         skip_hash_check: false,
         output: Format::Table,
     };

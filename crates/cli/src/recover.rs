@@ -16,6 +16,7 @@ use crate::output::{Format, Output, print_note};
 const AFTER_HELP: &str = "\
 Use this only when a majority of the replicas is lost permanently, so that no leader can be elected. It turns the data
 directory of one survivor into a new cluster of one member, with everything in its log. Stop the replica first.
+The new cluster raises its revision and compacts the history, so that clients that resume a watch read the keys again.
 
 If several replicas survived, run this without --yes on each, and choose the one whose log ends at the highest term and,
 among those, at the highest index. The old members can never rejoin with their data: give them empty directories.
@@ -43,6 +44,9 @@ pub(crate) struct Arguments {
     /// Accept a damaged directory, and keep its data up to the first entry that cannot be read
     #[arg(long)]
     salvage: bool,
+    /// Keep the revision and the history. A client that resumes a watch can then miss writes
+    #[arg(long)]
+    keep_history: bool,
     /// Do not ask for confirmation; required without a terminal
     #[arg(long)]
     yes: bool,
@@ -68,7 +72,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         ));
     }
     let last = recovery.last();
-    let recovered = recovery.run(entry.as_ref()).await;
+    let recovered = recovery
+        .keep_history(arguments.keep_history)
+        .run(entry.as_ref())
+        .await;
     let recovered = recovered.map_err(|error| to_failure(&error))?;
     let view = RecoveredView::of(&recovered, last.index.0);
     let format = arguments.output;

@@ -33,8 +33,8 @@ pub struct Options {
     pub progress: RebuildProgress,
     /// For a restore, the backup.
     pub restore: Option<PathBuf>,
-    /// How far above every earlier revision a restored cluster starts; 0 keeps the revision.
-    pub bump_revision: u64,
+    /// What to add to the backup's revision before the new cluster raises it; 0 keeps the revision.
+    pub bump_revision: Option<u64>,
     /// For a recovery, the pod whose data is kept.
     pub survivor: Option<String>,
     /// The name of this pod.
@@ -60,10 +60,8 @@ pub struct Restore {
     pub replicas: String,
     /// Makes the new cluster's id unique.
     pub token: String,
-    /// The amount to add to the revision.
+    /// See [`Options::bump_revision`].
     pub bump_revision: Option<u64>,
-    /// The revision to bump to instead, if the backup's is lower.
-    pub target_revision: Option<u64>,
 }
 
 /// Replaces this pod's data if the rebuild is pending for it. Returns [`Error::Retry`] if it must wait.
@@ -178,19 +176,13 @@ fn is_copied_volume(options: &Options, data_dir: &Path) -> bool {
 fn restore_request(options: &Options, file: &Path, data_dir: &Path) -> Restore {
     let progress = &options.progress;
     let entries = Vec::from_iter(progress.pods.iter().filter_map(|pod| options.entry(pod)));
-    let bump = Some(options.bump_revision).filter(|amount| *amount > 0);
     Restore {
         file: file.to_owned(),
         data_dir: data_dir.to_owned(),
         name: options.name.clone(),
         replicas: entries.join(","),
         token: format!("{} {}", options.key, progress.token),
-        bump_revision: bump,
-        // Clients may have seen higher revisions than the backup has, even from an earlier restore. No
-        // cluster creates a million revisions a second, so the Unix time in microseconds exceeds all of them.
-        target_revision: bump
-            .zip(progress.started_us)
-            .map(|(amount, started_us)| started_us.saturating_add(amount)),
+        bump_revision: options.bump_revision,
     }
 }
 

@@ -40,6 +40,14 @@ pub enum Command {
         /// The new level.
         level: u32,
     },
+    /// Starts the log of a restored, recovered or forked cluster. It raises the revisions above those of the old
+    /// cluster, and compacts the histories.
+    MarkRestored {
+        /// The wall clock.
+        unix_ms: u64,
+        /// Leaves the revisions and the histories as they are.
+        keep_history: bool,
+    },
     /// Runs a command on behalf of an etcd user, whose permissions are checked when it is applied.
     AsUser(KvCaller, Box<Command>),
     /// Runs a command only if all these etcd leases exist. It may contain [`Self::AsUser`], but not the reverse.
@@ -65,7 +73,10 @@ impl Command {
             Self::CheckedTxn(txn) => txn.grows_state(),
             Self::Coordinator(command) => command.grows_state(),
             Self::AsUser(_, command) | Self::RequireLeases(_, command) => command.grows_state(),
-            Self::RegisterClient { .. } | Self::EvictClients { .. } | Self::RaiseFeatureLevel { .. } => false,
+            Self::RegisterClient { .. }
+            | Self::EvictClients { .. }
+            | Self::RaiseFeatureLevel { .. }
+            | Self::MarkRestored { .. } => false,
         }
     }
 
@@ -76,7 +87,7 @@ impl Command {
             Self::CheckedTxn(txn) => txn.is_bulk(),
             Self::Coordinator(command) => command.is_bulk(),
             Self::AsUser(_, command) | Self::RequireLeases(_, command) => command.is_bulk(),
-            Self::EvictClients { .. } => true,
+            Self::EvictClients { .. } | Self::MarkRestored { .. } => true,
             Self::RegisterClient { .. } | Self::RaiseFeatureLevel { .. } => false,
         }
     }
@@ -86,6 +97,7 @@ impl Command {
         match self {
             Self::Kv(command) => command.feature_level(),
             Self::CheckedTxn(_) => feature::CHECKED_TXNS,
+            Self::MarkRestored { .. } => feature::RESTORE_MARK,
             Self::Coordinator(command) => command.feature_level(),
             Self::AsUser(_, command) => command.feature_level().max(feature::KV_AUTH),
             Self::RequireLeases(_, command) => command.feature_level().max(feature::FENCED_WRITES),
@@ -130,6 +142,7 @@ stored_enum! {
         RegisterClient { client } <=> RegisterClient(v1::RegisterClient { client });
         EvictClients { clients } <=> EvictClients(v1::EvictClients { clients });
         RaiseFeatureLevel { level } <=> RaiseFeatureLevel(v1::RaiseFeatureLevel { level });
+        MarkRestored { unix_ms, keep_history } <=> MarkRestored(v1::MarkRestored { unix_ms, keep_history });
         CheckedTxn(txn) <=> CheckedTxn(txn);
     }
     in Kv(KvCommand) {

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_kv::{KvCaller, KvRejection};
+use quorate_kv::{KvCaller, KvRejection, KvReply};
 use quorate_state::ChangeSet;
+use quorate_state::fencing::restored_revision;
 
 use crate::command::Command;
 use crate::rejection::Rejection;
@@ -38,6 +39,19 @@ pub(crate) fn execute(
                 Reply::FeatureLevelRaised { level },
                 state.coordinator.raise_feature_level(level),
             )
+        }
+        &Command::MarkRestored {
+            unix_ms,
+            keep_history,
+        } => {
+            if !keep_history {
+                let meta = restored_revision(metadata.rows.revision(), unix_ms);
+                let keys = restored_revision(state.kv.revision(), unix_ms);
+                state.jump_to_revisions(keys, meta);
+            }
+            // No client waits for this reply.
+            let revision = state.kv.revision().0;
+            (KvReply::Compacted { revision }.into(), None)
         }
         Command::CheckedTxn(txn) => txn.execute(state, caller)?,
         Command::AsUser(caller, command) => execute(state, Some(caller), command)?,
@@ -101,6 +115,31 @@ mod tests {
                 .expect_err("level too low");
             let want = format!("this request needs feature level {level}, but the cluster is at 1");
             assert_eq!(rejection.to_string(), want);
+        }
+    }
+
+    #[test]
+    fn revisions_are_raised_at_any_level_and_survive_a_snapshot() {
+        let mark = |keep_history| Command::MarkRestored {
+            unix_ms: 1_800_000_000_000,
+            keep_history,
+        };
+        for (level, has_keys) in [(1, false), (14, true), (15, true)] {
+            let mut node = TestMachine::new();
+            assert!(node.apply(&Command::RaiseFeatureLevel { level }).is_ok());
+            let before = node.machine.image();
+            assert!(node.apply(&mark(true)).is_ok());
+            assert_eq!(node.machine.image().content_digest(), before.content_digest());
+            assert!(node.apply(&mark(false)).is_ok());
+            let records = node.machine.image().snapshot_records();
+            let restored = crate::Machine::restore(records.map(Ok::<_, std::convert::Infallible>));
+            for image in [node.machine.image(), restored.expect("a valid snapshot").image()] {
+                assert_eq!(image.revision().0, 22_216_320_000_000);
+                assert_eq!(image.feature_level(), level);
+                assert!(image.history(before.revision().next()).is_err());
+                assert_eq!(image.kv_revision() == image.revision(), has_keys);
+                assert_eq!(image.kv_history(before.kv_revision().next()).is_err(), has_keys);
+            }
         }
     }
 

@@ -39,11 +39,7 @@ impl StateImage {
         };
 
         let (keys, meta) = (bumped(self.kv_revision())?, bumped(self.revision())?);
-        let state = Arc::make_mut(&mut self.state);
-
-        state.kv = state.kv.at_revision(keys);
-        let metadata = &mut state.coordinator.metadata;
-        metadata.rows = metadata.rows.at_revision(meta);
+        Arc::make_mut(&mut self.state).jump_to_revisions(keys, meta);
         Some(self)
     }
 }

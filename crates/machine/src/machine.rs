@@ -263,7 +263,8 @@ impl Machine {
 
     fn execute(&mut self, entry: &Entry) -> ApplyResult {
         let (needs, has) = (entry.feature_level, self.state.metadata().counters.feature_level);
-        if needs > has {
+        // No member of an earlier release can have joined a cluster before the entry that starts it.
+        if needs > has && !matches!(entry.command, Command::MarkRestored { .. }) {
             return rejected(Rejection::FeatureLevel { needs, has });
         }
         match dispatch::execute(&mut self.state, None, &entry.command) {

@@ -2,8 +2,8 @@
 
 use quorate_coordinator::CoordinatorState;
 use quorate_kv::KvStore;
-use quorate_state::Metadata;
-use quorate_types::Index;
+use quorate_state::{Metadata, feature};
+use quorate_types::{Index, Revision};
 
 use crate::clients::Clients;
 
@@ -24,6 +24,16 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn metadata(&self) -> &Metadata {
         &self.coordinator.metadata
+    }
+
+    /// Advances etcd's keys and the metadata to these revisions, and compacts both there.
+    pub(crate) fn jump_to_revisions(&mut self, keys: Revision, meta: Revision) {
+        // Below this level, a snapshot omits the keys' revision.
+        if self.coordinator.feature_level() >= feature::KV {
+            self.kv = self.kv.at_revision(keys);
+        }
+        let metadata = &mut self.coordinator.metadata;
+        metadata.rows = metadata.rows.at_revision(meta);
     }
 
     /// The index that the next entry must have.

@@ -157,7 +157,6 @@ mod lockout;
 mod program;
 mod queue;
 mod quiet_log;
-mod restore;
 mod service;
 mod startup;
 mod store;

@@ -7,7 +7,6 @@ pub use crate::allocator::Allocator;
 use crate::coordinator::Coordinator;
 pub use crate::program::run::to_failure;
 pub use crate::program::serve::{read_settings, run_replica, serve};
-pub use crate::restore::default_bump;
 use crate::store::handle::KeyStore;
 pub use crate::testing::pipes::PipeNetwork;
 
@@ -25,9 +24,10 @@ pub fn replica_of_store(store: &KeyStore) -> &Replica {
 
 /// Inspects backup files and restores new clusters from them.
 pub mod backup {
-    pub use crate::restore::restore;
     pub use quorate_machine::Counts;
-    pub use quorate_replica::{Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect};
+    pub use quorate_replica::{
+        Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect, restore,
+    };
     pub use quorate_store::data_directory_around;
 }
 

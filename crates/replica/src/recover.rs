@@ -10,6 +10,9 @@
 //!
 //! To Raft, this is a membership change by the leader of a later term. It is committed without the other
 //! members, which is safe only because the operator has decided that they are gone.
+//!
+//! The mark of the recovery, which raises the revisions, precedes that change. A replica that has not applied
+//! its membership knows that it is behind, and so serves neither etcd's watches nor its local reads before the mark.
 
 pub(crate) mod fork;
 
@@ -35,6 +38,7 @@ pub struct Recovery {
     identity: Identity,
     last: Position,
     members: Vec<Member>,
+    keeps_history: bool,
 }
 
 /// The result of a recovery.
@@ -128,7 +132,16 @@ impl Recovery {
             last,
             members: applied_members(&contents.memberships, contents.snapshot.as_ref()),
             directory,
+            keeps_history: false,
         })
+    }
+
+    /// Sets whether the new cluster keeps the revisions and the history. By default it raises them and compacts, so
+    /// that a watcher that has seen lost writes reads the state again.
+    #[must_use]
+    pub fn keep_history(mut self, keep: bool) -> Self {
+        self.keeps_history = keep;
+        self
     }
 
     /// Returns the identity of the directory before the recovery.
@@ -175,30 +188,23 @@ impl Recovery {
         };
         let known = self.members.into_iter().find(|known| known.node == identity.node);
         let member = sole_member(&identity, listed, known)?;
-        let (vote, entry) = new_leader_vote_and_entry(state.vote, self.last, &member);
+        let (vote, start) = new_leader_vote_and_start(state.vote, self.last, &member);
+        let mark = Command::MarkRestored {
+            unix_ms: SystemClock.unix_ms(),
+            keep_history: self.keeps_history,
+        };
+        let entries = first_entries(start, &mark, &member, commands);
         // Stage the new contents with the new identity. `finish` below moves them into place.
         let new = self.directory.stage_copy(&identity)?;
         let store = new.open().await?;
         let written = async {
             write_durably(|done| store.save_vote(vote, done)).await?;
             // Save the membership too, in case the directory is recovered again before a replica runs.
-            store
-                .save_membership(entry.position, entry.payload.clone())
-                .await?;
-            let start = entry.position;
-            let commands = commands
-                .iter()
-                .zip(start.index.0 + 1..)
-                .map(|(command, index)| Entry {
-                    position: Position {
-                        index: Index(index),
-                        ..start
-                    },
-                    kind: EntryKind::Command,
-                    // Timestamp 0 does not change the state machine's clock, which never goes back.
-                    payload: command.encode(0, None),
-                });
-            let entries = std::iter::once(entry).chain(commands).collect();
+            if let Some(entry) = entries.iter().find(|entry| entry.kind == EntryKind::Membership) {
+                store
+                    .save_membership(entry.position, entry.payload.clone())
+                    .await?;
+            }
             write_durably(|done| store.append(entries, done)).await
         };
         let written = written.await;
@@ -267,26 +273,41 @@ fn sole_member(
     })
 }
 
-/// The vote and first entry of a leader in a later term than the old cluster has reached.
-fn new_leader_vote_and_entry(vote: Option<Vote>, last: Position, member: &Member) -> (Vote, Entry) {
+/// The vote of a leader in a later term than the old cluster has reached, and the position of its first entry.
+fn new_leader_vote_and_start(vote: Option<Vote>, last: Position, member: &Member) -> (Vote, Position) {
     let seen = vote.map_or(Term(0), |vote| vote.term).max(last.term);
     let vote = Vote {
         term: restored_term(seen, SystemClock.unix_ms()),
         node: member.node,
         committed: true,
     };
-    let membership = Membership::of_voters([member.clone()]);
-    let entry = Entry {
-        position: Position {
-            term: vote.term,
-            leader: member.node,
-            index: Index(last.index.0 + 1),
-        },
-        kind: EntryKind::Membership,
-
-        payload: membership.encode(),
+    let start = Position {
+        term: vote.term,
+        leader: member.node,
+        index: Index(last.index.0 + 1),
     };
-    (vote, entry)
+    (vote, start)
+}
+
+/// The entries from `start` on: `mark`, the membership of `member` alone, and `commands`.
+fn first_entries(start: Position, mark: &Command, member: &Member, commands: &[Command]) -> Vec<Entry> {
+    // Timestamp 0 does not change the state machine's clock, which never goes back.
+    let encode = |command: &Command| (EntryKind::Command, command.encode(0, None));
+    let membership = Membership::of_voters([member.clone()]).encode();
+    let payloads = [encode(mark), (EntryKind::Membership, membership)]
+        .into_iter()
+        .chain(commands.iter().map(encode));
+    let entries = payloads
+        .zip(start.index.0..)
+        .map(|((kind, payload), index)| Entry {
+            position: Position {
+                index: Index(index),
+                ..start
+            },
+            kind,
+            payload,
+        });
+    entries.collect()
 }
 
 #[cfg(test)]
@@ -361,14 +382,10 @@ mod tests {
             ("an older vote", Some(vote(4)), 6),
             ("a newer vote", Some(vote(8)), 9),
         ] {
-            let (vote, entry) = new_leader_vote_and_entry(seen, last, &known("x"));
+            let (vote, start) = new_leader_vote_and_start(seen, last, &known("x"));
             assert_eq!((vote.term, vote.node), (Term(BASE + want), NodeId(2)), "{case}");
-            assert!(Some(vote) > seen && entry.position > last, "{case}");
-            assert_eq!(
-                (entry.position.term, entry.position.index),
-                (vote.term, Index(41)),
-                "{case}"
-            );
+            assert!(Some(vote) > seen && start > last, "{case}");
+            assert_eq!((start.term, start.index), (vote.term, Index(41)), "{case}");
         }
     }
 
@@ -441,10 +458,14 @@ mod tests {
             "the member keeps its incarnation"
         );
         let entries = store.read(0, 9, 1 << 20).await.unwrap();
-        assert_eq!(entries.len(), 4);
-        assert_eq!(entries[3].kind, EntryKind::Membership);
-        assert!(entries[3].position.term.0 >= began_ms);
-        let membership = Membership::decode(&entries[3].payload).unwrap();
+        assert_eq!(entries.len(), 5);
+        let mark = Command::decode(&entries[3].payload).unwrap().0;
+        assert!(
+            matches!(mark, Command::MarkRestored { unix_ms, keep_history: false } if unix_ms >= began_ms)
+        );
+        assert_eq!(entries[4].kind, EntryKind::Membership);
+        assert!(entries[4].position.term.0 >= began_ms);
+        let membership = Membership::decode(&entries[4].payload).unwrap();
         assert_eq!(membership.members, [recovered.member]);
         store.close().await;
 
@@ -456,7 +477,7 @@ mod tests {
         kept.close().await;
         // A recovered directory can be recovered again.
         let again = Recovery::open(dir.path(), &name()).unwrap();
-        assert_eq!(again.last().index, Index(3));
+        assert_eq!(again.last().index, Index(4));
         assert_ne!(again.run(None).await.unwrap().cluster, recovered.cluster);
     }
 

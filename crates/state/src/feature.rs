@@ -86,6 +86,10 @@ pub const PERMISSIONS_BY_DEFAULT: u32 = 15;
 /// The items of a pool's worker that keeps a deadline wait for it, as those of a strict worker do, unless it has crashed.
 pub const WORKER_DEADLINES: u32 = 15;
 
+/// A restore, a recovery or a fork leaves a mark, which raises the revisions. The mark starts the new cluster's log,
+/// so it is applied at whichever level the old cluster had.
+pub const RESTORE_MARK: u32 = 15;
+
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
 pub const FEATURE_LEVEL_MIN: u32 = 14;
 

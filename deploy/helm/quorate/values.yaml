@@ -156,9 +156,9 @@ restore:
   file: ""
   # Defaults to the claim of the backups.
   existingClaim: ""
-  # The revision starts at the time in microseconds plus this, so that watchers read the keys again. 0 keeps the
-  # revision and the history. Do not lower it between restores.
-  bumpRevision: 1000000000
+  # The new cluster raises its revision, so that watchers read the keys again. A number is added to the backup's
+  # revision first, except that 0 keeps the revision and the history.
+  bumpRevision: null
 
 # Makes a new cluster from one pod's data after a loss of quorum, or on copied volumes. It runs once for each id and pod.
 recover:

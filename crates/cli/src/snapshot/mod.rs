@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate::unstable::backup::{LoadedBackup, inspect};
-use quorate::unstable::default_bump;
 use quorate::{Coordinator, MemberName};
 use quorate_import::is_etcd_file;
 
@@ -64,8 +63,8 @@ Example, on each of three hosts with its own --name and the same file and list:
 Then run `quorate serve` on each with the same list. For members that start with etcd's flags, give etcdutl's
 --initial-cluster instead of --replicas.
 
-A backup with the tables of an embedding program gets a raised revision and no history, so that a client that resumes
-a watch reads the rows again. The revision follows from the file, the list and --token.
+Before it serves, the new cluster raises its revision and compacts the history, so that clients that resume a watch read
+the keys again. A snapshot of etcd keeps both, for a swap; if etcd has written since, add --bump-revision.
 
 Restore each directory only once. If a replica loses its directory after the new cluster has run, do not restore that
 replica alone: it would lack writes that it acknowledged. Restore the whole cluster again, with another --token.")]
@@ -128,10 +127,8 @@ pub(crate) struct RestoreOptions {
     pub(crate) replicas: String,
     pub(crate) token: Option<String>,
     pub(crate) bump_revision: Option<u64>,
-    /// If this is above the backup's revision, bump to exactly this revision and ignore `bump_revision`.
-    pub(crate) target_revision: Option<u64>,
-    /// Do not bump the revision of a backup with tables unless one of the two above says so.
-    pub(crate) keep_history: bool,
+    /// Whether the new cluster raises its revision to the clock. By default it does, except for a snapshot of etcd.
+    pub(crate) raise_revision: Option<bool>,
     pub(crate) skip_hash_check: bool,
     pub(crate) output: Format,
 }
@@ -162,13 +159,13 @@ struct RestoreArguments {
     /// Ignored: the log is always in the data directory
     #[arg(long, value_name = "DIR")]
     wal_dir: Option<PathBuf>,
-    /// Add this to the revision, so that clients never see it decrease; use the same amount on each replica
+    /// Add exactly this to the revision, instead of the default raise; use the same amount on each replica
     #[arg(long, value_name = "AMOUNT", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
     /// Compact at the bumped revision, so that watchers read the keys again instead of missing writes
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
-    /// Keep the revision and the history of a backup that has tables. A client that resumes a watch can then miss writes
+    /// Keep the revision and the history. A client that resumes a watch can then miss writes
     #[arg(long, conflicts_with = "bump_revision")]
     keep_history: bool,
     /// Accept an etcd database without a valid checksum, such as a stopped member's member/snap/db
@@ -205,8 +202,7 @@ impl RestoreArguments {
             replicas,
             token: self.token,
             bump_revision: self.bump_revision,
-            target_revision: None,
-            keep_history: self.keep_history,
+            raise_revision: (self.keep_history || self.bump_revision.is_some()).then_some(false),
             skip_hash_check: self.skip_hash_check,
             output: self.output,
         })
@@ -288,18 +284,11 @@ pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
     } else {
         LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?
     };
-    let revision = backup.image().kv_revision().0;
-    let target = arguments.target_revision.filter(|target| *target > revision);
-    let mut bump = target.map(|target| target - revision).or(arguments.bump_revision);
-    if bump.is_none() && !is_import && !arguments.keep_history {
-        bump = default_bump(&backup, &members, &token).inspect(|_| {
-            print_note(
-                "the backup has tables, so the revision is raised and the history is compacted; if this file has \
-                 been restored before, use a new --token on every host, or watchers can miss the restore",
-            );
-        });
+    let raises_revision = arguments.raise_revision.unwrap_or(!is_import);
+    if raises_revision {
+        backup = backup.with_raised_revisions();
     }
-    if let Some(amount) = bump {
+    if let Some(amount) = arguments.bump_revision {
         let too_large = || Failure::Usage(format!("--bump-revision: {amount} is too large; try 1000000000"));
         backup = backup.with_bumped_revisions(amount).ok_or_else(too_large)?;
     }
@@ -317,6 +306,7 @@ pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
         &arguments.data_dir,
         &restored,
         backup.image().kv_revision(),
+        raises_revision,
     );
     let format = arguments.output;
     Output { format }.print(&view, || view.show())

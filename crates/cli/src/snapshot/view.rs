@@ -175,6 +175,8 @@ pub(super) struct RestoredView {
     /// The revision of the coordinator API, which is separate from that of the etcd API.
     revision: u64,
     etcd_revision: u64,
+    /// Whether the cluster raises both revisions before it serves.
+    raises_revision: bool,
     state_digest: String,
     content_digest: String,
 }
@@ -185,6 +187,7 @@ impl RestoredView {
         data_dir: &Path,
         restored: &Restored,
         etcd_revision: Revision,
+        raises_revision: bool,
     ) -> Self {
         let contents = &restored.contents;
         Self {
@@ -195,14 +198,19 @@ impl RestoredView {
             index: contents.last.index.0,
             revision: contents.revision.0,
             etcd_revision: etcd_revision.0,
+            raises_revision,
             state_digest: format!("{:032x}", contents.digest),
             content_digest: format!("{:032x}", contents.content_digest),
         }
     }
 
     pub(super) fn show(&self) -> String {
+        let raise = match self.raises_revision {
+            true => ", which it raises when it starts",
+            false => "",
+        };
         let line = format!(
-            "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd revision {}); restore the other replicas, then start them all",
+            "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd revision {}){raise}; restore the other replicas, then start them all",
             self.data_dir, self.name, self.node_id, self.cluster_id, self.revision, self.etcd_revision
         );
         escape_control_chars(&line) + "\n"

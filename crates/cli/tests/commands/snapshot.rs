@@ -4,9 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use quorate_api::etcdserverpb::{PutRequest, kv_client::KvClient};
 use serde_json::Value;
-use tonic::transport::Endpoint;
 
 use crate::test_cluster::{TestCluster, file_names, quorate, run, run_quorate};
 
@@ -187,20 +185,11 @@ async fn a_dash_is_standard_input_or_output() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_backup_with_tables_gets_a_raised_revision_which_all_hosts_share() {
+async fn a_restore_raises_the_revision_unless_a_flag_decides() {
     let cluster = TestCluster::start(1).await;
     let directory = tempfile::tempdir().unwrap();
     let (backup, data) = (directory.path().join("backup"), directory.path().join("data"));
-    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.local.seeds()[0])).unwrap();
-    let put_and_save = async |key: &'static str| {
-        let request = PutRequest {
-            key: key.into(),
-            ..Default::default()
-        };
-        let response = KvClient::new(endpoint.connect_lazy()).put(request).await.unwrap();
-        cluster.succeeds(&["snapshot", "save", text(&backup), "--force"]);
-        response.into_inner().header.unwrap().revision
-    };
+    cluster.succeeds(&["snapshot", "save", text(&backup)]);
     let restored = |name, list, flags: &[&str]| {
         let output = run_quorate(
             &[
@@ -214,28 +203,23 @@ async fn only_a_backup_with_tables_gets_a_raised_revision_which_all_hosts_share(
         fs::remove_dir_all(&data).unwrap();
         let view: Value = serde_json::from_str(&output.out).unwrap();
         (
-            view["etcd_revision"].as_i64().unwrap(),
+            (
+                view["etcd_revision"].as_i64().unwrap(),
+                view["raises_revision"] == true,
+            ),
             view["cluster_id"].clone(),
         )
     };
 
-    let revision = put_and_save("/tables-of-another-kind/a").await;
-    assert_eq!(restored("a", REPLICAS, &[]).0, revision);
-
-    let revision = put_and_save("/tables/jobs/a").await;
     let first = restored("a", REPLICAS, &[]);
-    assert!(
-        (revision + 1_000_000_000..1 << 53).contains(&first.0),
-        "{first:?}"
-    );
+    assert_eq!(first.0, (1, true));
     let reversed = Vec::from_iter(REPLICAS.rsplit(',')).join(",");
     assert_eq!(restored("b", &reversed, &[]), first);
-    assert_ne!(restored("a", REPLICAS, &["--token=again"]).0, first.0);
-    assert_eq!(restored("a", REPLICAS, &["--keep-history"]).0, revision);
-    assert_eq!(
-        restored("a", REPLICAS, &["--bump-revision=5", "--mark-compacted"]).0,
-        revision + 5
-    );
+    let kept = restored("a", REPLICAS, &["--keep-history"]);
+    assert_eq!(kept.0, (1, false));
+    assert_ne!(kept.1, first.1, "hosts that disagree form no cluster");
+    let bumped = restored("a", REPLICAS, &["--bump-revision=5", "--mark-compacted"]);
+    assert_eq!(bumped.0, (6, false));
 }
 
 fn restore<'a>(file: &'a str, data_dir: &'a str, name: &'a str, list: &'a str) -> [&'a str; 9] {
@@ -391,6 +375,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
     }
     assert_eq!(json(&restore_args), unchecked);
     assert_eq!(unchecked["content_digest"], found["content_digest"]);
+    assert_eq!(unchecked["raises_revision"], false);
     fs::remove_dir_all(&target).unwrap();
 
     for flags in [

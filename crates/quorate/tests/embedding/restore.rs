@@ -4,10 +4,10 @@ use std::path::Path;
 
 use futures_util::FutureExt;
 use quorate::unstable::backup::LoadedBackup;
-use quorate::{Command, MemberConfig, StoreError, Table, unstable};
+use quorate::{MemberConfig, StoreError, unstable};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, LONG, NUMBERS, WAIT, soon};
+use crate::cluster::{Cluster, LONG, NUMBERS, soon};
 
 /// Takes an id in each way, a timestamp and the token.
 async fn counters(cluster: &Cluster) -> [u64; 5] {
@@ -101,14 +101,9 @@ async fn a_watch_from_before_any_restore_fails_also_after_more_new_writes_than_w
         save(&cluster, &path(file)).await;
     }
     let mut positions = vec![write(&cluster, 2).await];
-    for (file, token) in [
-        ("newer", ""),
-        ("of-restored", ""),
-        ("newer", "again"),
-        ("older", ""),
-    ] {
-        let data = path(&format!("data-{file}-{token}"));
-        unstable::backup::restore(&path(file), &data, &members[0].name, &members, token)
+    for (step, file) in ["newer", "of-restored", "newer", "older"].into_iter().enumerate() {
+        let data = path(&format!("data-{step}"));
+        unstable::backup::restore(&path(file), &data, &members[0].name, &members, "")
             .await
             .unwrap();
         cluster.restart_with(0, |builder| builder.data_dir(data)).await;
@@ -121,11 +116,12 @@ async fn a_watch_from_before_any_restore_fails_also_after_more_new_writes_than_w
             write(&cluster, 3 * positions.len() as u64).await,
         );
         for position in &positions {
+            assert!(*position < latest, "{step}: {position} at {latest}");
             let resumed = soon(store.watch(NUMBERS, *position).next()).await;
             assert_eq!(
                 resumed,
                 Err(StoreError::Compacted),
-                "{file} {token}: {position} at {latest}"
+                "{step}: {position} at {latest}"
             );
         }
         assert_eq!(store.watch(NUMBERS, latest - 1).next().await.unwrap().len(), 1);
@@ -161,48 +157,4 @@ async fn a_watch_may_start_ahead_of_its_replica_or_a_little_ahead_of_the_cluster
     }
     let beyond_all = soon(store.watch(NUMBERS, u64::MAX).next()).await;
     assert_eq!(beyond_all, Err(StoreError::Compacted));
-}
-
-#[tokio::test]
-async fn a_backup_of_a_program_with_commands_is_raised_while_its_tables_are_empty() {
-    const NOTHING: Command<(), ()> = Command::new("nothing");
-    let cluster = Cluster::start(1, |_, builder| builder.command(NOTHING, |_, ()| Ok(()))).await;
-    let directory = tempfile::tempdir().unwrap();
-    let (file, members) = (
-        directory.path().join("backup"),
-        [cluster.at(0).member_config().clone()],
-    );
-    // The replica records its build in the background.
-    let is_recorded = async || cluster.at(0).store().read().await.unwrap().revision() > 1;
-    WAIT.until("the record", is_recorded).await;
-    save(&cluster, &file).await;
-    let backup = LoadedBackup::read(&file).unwrap();
-    assert!(unstable::default_bump(&backup, &members, "").is_some());
-}
-
-#[tokio::test]
-async fn a_backup_of_a_program_with_only_raw_tables_is_raised() {
-    const RAW: Table<Vec<u8>> = Table::raw("/raw/");
-    for usage in ["transact", "watch"] {
-        let cluster = Cluster::start(1, |_, builder| builder).await;
-        let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
-        let directory = tempfile::tempdir().unwrap();
-        let is_raised = async || {
-            let file = directory.path().join("backup");
-            save(&cluster, &file).await;
-            unstable::default_bump(&LoadedBackup::read(&file).unwrap(), &[], "").is_some()
-        };
-        assert!(!is_raised().await);
-        match usage {
-            "watch" => drop(store.watch(RAW, 0)),
-            _ => {
-                let put = leader.transact(|tx| {
-                    tx.put(RAW, "a", &vec![1]);
-                    Ok::<_, StoreError>(())
-                });
-                put.await.unwrap();
-            }
-        }
-        WAIT.until(usage, is_raised).await;
-    }
 }

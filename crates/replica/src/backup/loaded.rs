@@ -14,6 +14,8 @@ pub struct LoadedBackup {
     contents: BackupContents,
     image: StateImage,
     taken_unix_ms: Option<u64>,
+    is_import: bool,
+    pub(super) raises_revisions: bool,
 }
 
 impl LoadedBackup {
@@ -25,6 +27,8 @@ impl LoadedBackup {
             contents,
             image,
             taken_unix_ms,
+            is_import: false,
+            raises_revisions: false,
         })
     }
 
@@ -55,6 +59,8 @@ impl LoadedBackup {
             contents,
             image,
             taken_unix_ms: None,
+            is_import: true,
+            raises_revisions: false,
         }
     }
 
@@ -76,7 +82,22 @@ impl LoadedBackup {
             contents,
             image,
             taken_unix_ms: self.taken_unix_ms,
+            is_import: self.is_import,
+            raises_revisions: self.raises_revisions,
         })
+    }
+
+    /// Whether the restored cluster's log starts with a mark. A swap from etcd needs none: its clients carry on.
+    pub(super) fn is_marked(&self) -> bool {
+        self.raises_revisions || !self.is_import
+    }
+
+    /// Makes the restored cluster raise its revisions to the clock and compact there, before it serves. This gives
+    /// another cluster id.
+    #[must_use]
+    pub fn with_raised_revisions(mut self) -> Self {
+        self.raises_revisions = true;
+        self
     }
 
     /// A summary of the state.

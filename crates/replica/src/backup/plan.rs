@@ -19,8 +19,17 @@ pub(super) struct NewCluster {
 }
 
 /// Plans a cluster of `replicas`, which must be sorted by name.
-pub(super) fn plan(backup: &BackupContents, replicas: &[MemberConfig], token: &str) -> NewCluster {
-    let mut hash = FieldHasher::new("a restored cluster");
+pub(super) fn plan(
+    backup: &BackupContents,
+    replicas: &[MemberConfig],
+    token: &str,
+    raises_revisions: bool,
+) -> NewCluster {
+    // Replicas that disagree about the raise must not form one cluster.
+    let mut hash = FieldHasher::new(match raises_revisions {
+        true => "a restored cluster with raised revisions",
+        false => "a restored cluster",
+    });
     hash.field(&backup.cluster.to_bytes())
         .field(&backup.digest.to_be_bytes())
         .field(&backup.crc.to_be_bytes())
@@ -112,7 +121,7 @@ mod tests {
     #[test]
     fn derived_ids_do_not_change_between_releases() {
         // Replicas of one cluster may be restored by different releases.
-        let plan = plan(&backup(), &replicas(&["a", "b", "c"]), "");
+        let plan = plan(&backup(), &replicas(&["a", "b", "c"]), "", false);
         let incarnations: BTreeSet<_> = plan.members.values().map(|member| member.incarnation).collect();
         assert_eq!(incarnations.len(), 3, "all incarnations differ");
         assert_eq!(plan.cluster.to_string(), "2f9449c094f52b536c45849e7535a7eb");
@@ -150,8 +159,10 @@ mod tests {
         ];
         let clusters: BTreeSet<_> = cases
             .iter()
-            .map(|(_, backup, replicas, token)| plan(backup, replicas, token).cluster)
+            .flat_map(|(_, backup, replicas, token)| {
+                [false, true].map(|raises| plan(backup, replicas, token, raises).cluster)
+            })
             .collect();
-        assert_eq!(clusters.len(), cases.len());
+        assert_eq!(clusters.len(), 2 * cases.len());
     }
 }

@@ -4,6 +4,8 @@
 //! log starts after the backup's last entry, and the members are the replicas in `listed`. The index
 //! continues from the backup's, because the state digest covers it. The term jumps to the [`restored_term`].
 //!
+//! The log holds the [mark of the restore](mark_entries), which raises the revisions.
+//!
 //! A restore does not contact the other replicas, so it cannot know whether this directory was restored
 //! before. A directory that was lost after its cluster ran must not be restored again with the same list and
 //! token: the replica would lack writes that it has acknowledged.
@@ -12,12 +14,13 @@ use std::path::Path;
 
 use quorate_format::raft::{Membership, RaftMetadata};
 use quorate_host::{Clock, SystemClock};
-use quorate_machine::StateImage;
+use quorate_machine::Command;
 use quorate_state::fencing::restored_term;
 use quorate_store::{
-    DiskStore, Identity, NewDirectory, RECORDS_PER_WRITE, SnapshotMeta, Store, StoreError, Vote,
+    DiskStore, Entry, EntryKind, Identity, NewDirectory, RECORDS_PER_WRITE, SnapshotMeta, Store, StoreError,
+    Vote,
 };
-use quorate_types::{ClusterId, MemberName, NodeId, Position};
+use quorate_types::{ClusterId, Index, MemberName, NodeId, Position, Term};
 use tokio::sync::oneshot;
 
 use super::error::BackupError;
@@ -41,6 +44,8 @@ pub struct Restored {
 ///
 /// Run it once for each replica with the same file, list and token, then start all replicas with that list.
 /// Parts of it block the calling thread. An error leaves the data directory unchanged.
+///
+/// The new cluster raises its revisions, so that a watch from before the restore fails.
 pub async fn restore(
     path: &Path,
     data_dir: &Path,
@@ -49,12 +54,13 @@ pub async fn restore(
     token: &str,
 ) -> Result<Restored, BackupError> {
     sorted_members(name, listed)?;
-    let backup = LoadedBackup::read(path)?;
-    backup.restore(data_dir, name, listed, token).await
+    let backup = LoadedBackup::read(path)?.with_raised_revisions();
+    Box::pin(backup.restore(data_dir, name, listed, token)).await
 }
 
 impl LoadedBackup {
-    /// Like [`restore`], for a backup that is in memory. An error leaves the data directory unchanged.
+    /// Like [`restore`], for a backup that is in memory. It keeps the revisions, except after
+    /// [`Self::with_raised_revisions`]. An error leaves the data directory unchanged.
     pub async fn restore(
         &self,
         data_dir: &Path,
@@ -62,7 +68,12 @@ impl LoadedBackup {
         listed: &[MemberConfig],
         token: &str,
     ) -> Result<Restored, BackupError> {
-        let plan = plan(self.contents(), &sorted_members(name, listed)?, token);
+        let plan = plan(
+            self.contents(),
+            &sorted_members(name, listed)?,
+            token,
+            self.raises_revisions,
+        );
         let member = plan.members.values().find(|member| member.name == *name);
         let member = member.expect("a checked list names the replica itself");
         let identity = Identity {
@@ -73,7 +84,7 @@ impl LoadedBackup {
         };
         let new = NewDirectory::begin(data_dir, &identity)?;
         let store = new.open().await?;
-        let written = write_store(&store, self.image(), self.contents().last, &plan).await;
+        let written = write_store(&store, self, &plan).await;
         store.close().await;
         written?;
         new.finish()?;
@@ -93,10 +104,10 @@ fn sorted_members(name: &MemberName, listed: &[MemberConfig]) -> Result<Vec<Memb
 
 async fn write_store(
     store: &DiskStore,
-    image: &StateImage,
-    last: Position,
+    backup: &LoadedBackup,
     cluster: &NewCluster,
 ) -> Result<(), BackupError> {
+    let last = backup.contents().last;
     let membership = Membership::of_voters(cluster.members.values().cloned());
     let meta = SnapshotMeta {
         last: Some(last),
@@ -104,21 +115,63 @@ async fn write_store(
         membership: membership.encode(),
     };
     let mut writer = store.create_snapshot(meta).await?;
-    let mut records = image.snapshot_records().peekable();
+    let mut records = backup.image().snapshot_records().peekable();
     while records.peek().is_some() {
         let batch: Vec<_> = records.by_ref().take(RECORDS_PER_WRITE).collect();
         writer.write(batch).await?;
     }
     writer.finish(None).await?;
+    let unix_ms = SystemClock.unix_ms();
+    let keep_history = !backup.raises_revisions;
+    let entries = backup
+        .is_marked()
+        .then(|| mark_entries(last, &membership, unix_ms, keep_history));
+    let logged_term = entries.as_ref().map_or(last.term, |[mark, _]| mark.position.term);
     // Store an uncommitted vote for the last entry's leader: it sets the term, but establishes no leader.
     let vote = Vote {
-        term: restored_term(last.term, SystemClock.unix_ms()),
+        term: restored_term(logged_term, unix_ms),
         node: last.leader,
         committed: false,
     };
     write_durably(|done| store.save_vote(vote, done)).await?;
     write_durably(|done| store.purge_upto(last, done)).await?;
+    if let Some(entries) = entries {
+        write_durably(|done| store.append(entries.into(), done)).await?;
+    }
     Ok(())
+}
+
+/// The uncommitted entries that follow the backup's `last` one.
+///
+/// Each host writes its own clock, so the logs conflict, and the first leader commits its version ahead of all
+/// writes. To Raft, they are left over from leaders of a term that no election can reach. So a host that is restored
+/// late never looks more up to date than one with a committed entry. The clock is also that leader's id, because
+/// entries at equal positions must be equal.
+///
+/// The second entry repeats the membership. A replica that has not applied its latest membership knows that it is
+/// behind, and so serves neither etcd's watches nor its local reads before the mark.
+fn mark_entries(last: Position, membership: &Membership, unix_ms: u64, keep_history: bool) -> [Entry; 2] {
+    let at = |offset: u64| Position {
+        term: Term(last.term.0 + 1),
+        leader: NodeId(unix_ms),
+        index: Index(last.index.0 + offset),
+    };
+    [
+        Entry {
+            position: at(1),
+            kind: EntryKind::Command,
+            payload: Command::MarkRestored {
+                unix_ms,
+                keep_history,
+            }
+            .encode(0, None),
+        },
+        Entry {
+            position: at(2),
+            kind: EntryKind::Membership,
+            payload: membership.encode(),
+        },
+    ]
 }
 
 /// Starts a store write that takes a completion callback, and waits until the write is durable.

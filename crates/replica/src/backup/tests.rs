@@ -317,7 +317,26 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
             (restored.cluster, restored.node)
         );
         let state = store.log_state();
-        assert_eq!((state.last, state.purged), (Some(at(9)), Some(at(9))));
+        assert_eq!(
+            (state.purged, state.committed.filter(|last| *last > at(9))),
+            (Some(at(9)), None)
+        );
+        let entries = store.read(10, 12, 1 << 20).await.unwrap();
+        let mark = Command::decode(&entries[0].payload).unwrap().0;
+        let unix_ms = entries[0].position.leader.0;
+        assert_eq!(
+            mark,
+            Command::MarkRestored {
+                unix_ms,
+                keep_history: false
+            }
+        );
+        assert_eq!(state.last, Some(entries[1].position));
+        assert_eq!(
+            entries[1].position.term,
+            Term(4),
+            "below that of any elected leader"
+        );
         assert!(state.vote.is_some_and(|vote| vote.term > Term(1_000_000_000_000)));
         let mut reader = store.open_snapshot().await.unwrap().unwrap();
         let meta = to_raft_meta(&reader.snapshot().meta).unwrap();

@@ -76,7 +76,9 @@ spec:
             - --progress=$(PROGRESS)
             {{- if .Values.restore.id }}
             - {{ print "--restore=" (include "quorate.restorePath" .) | quote }}
+            {{- if not (kindIs "invalid" .Values.restore.bumpRevision) }}
             - --bump-revision={{ int64 .Values.restore.bumpRevision }}
+            {{- end }}
             {{- else }}
             - --survivor={{ .Values.recover.from }}
             {{- end }}

@@ -162,22 +162,22 @@ async fn a_restore_that_failed_for_a_missing_backup_is_not_retried_once_the_file
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_restore_starts_at_a_higher_revision() {
+async fn a_restore_raises_the_revision_unless_the_bump_is_zero() {
     let volume = tempfile::tempdir().unwrap();
     let file = volume.path().join("backup.snap");
     save_empty_backup(&file).await;
-    for (key, started_us, bump, want) in [
-        ("a", 5_000_000, "1000", "5001000"),
-        ("b", 7_000_000, "1000", "7001000"),
-        ("c", 9_000_000, "0", "1"),
+    for (key, bump, want) in [
+        ("a", None, "(etcd revision 1), which it raises"),
+        (
+            "b",
+            Some("--bump-revision=1000"),
+            "(etcd revision 1001), which it raises",
+        ),
+        ("c", Some("--bump-revision=0"), "(etcd revision 1); restore"),
     ] {
-        let progress = json!({"pending": ["q-0"], "started_us": started_us});
-        let flags = ["--restore", file.to_str().unwrap(), "--bump-revision", bump];
-        let output = prepare_with(volume.path(), key, "q-0", progress, &flags);
-        assert!(
-            output.out.contains(&format!("(etcd revision {want})")),
-            "{output:?}"
-        );
+        let flags = Vec::from_iter(["--restore", file.to_str().unwrap()].into_iter().chain(bump));
+        let output = prepare(volume.path(), key, "q-0", &["q-0"], &flags);
+        assert!(output.out.contains(want), "{output:?}");
     }
 }
 

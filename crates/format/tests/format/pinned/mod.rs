@@ -347,6 +347,11 @@ fn id_session_client_and_feature_level_commands() {
     );
     let command = Command::RaiseFeatureLevel(v1::RaiseFeatureLevel { level: 2 });
     pin(&entry(command), "0108e8071001e201020802");
+    let command = Command::MarkRestored(v1::MarkRestored {
+        unix_ms: 2,
+        keep_history: true,
+    });
+    pin(&entry(command), "0108e80710018a030408021001");
 }
 
 #[test]
