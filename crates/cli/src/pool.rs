@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use quorate_client::{Client, Pool, v1};
+use quorate_types::text::shell_word;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -324,10 +325,12 @@ async fn wait_until_drained(pool: &Pool, name: &WorkerName, deadline: Instant) -
         .any(|worker| worker.name == name.worker && worker.items > 0)
     {
         if Instant::now() + DRAIN_POLL_INTERVAL > deadline {
+            let end_of_flags = if name.pool.starts_with('-') { "-- " } else { "" };
             return Err(Failure::Failed(format!(
-                "timed out: {} still has items; draining continues: `quorate pool workers {}` shows whether \
+                "timed out: {} still has items; draining continues: `quorate pool workers {end_of_flags}{}` shows whether \
                  another worker can take them",
-                name.worker, name.pool
+                name.worker,
+                shell_word(&name.pool)
             )));
         }
         sleep(DRAIN_POLL_INTERVAL).await;

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use quorate_types::limits::NAME_BYTES_MAX;
-use quorate_types::text::truncate;
+use quorate_types::text::{shell_word, truncate};
 
 /// What a permission protects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,13 +63,7 @@ impl fmt::Display for Permission {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A grant replaces the role's earlier one for the key, so `write` would take away `read`.
         let access = if self.is_write() { "readwrite" } else { "read" };
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._:/@-".contains(&byte);
-        if self.key.bytes().all(is_plain) {
-            write!(formatter, "{access} {}", self.key)
-        } else {
-            // The client chose the name, and an operator may paste it into a shell.
-            write!(formatter, "{access} '{}'", self.key.replace('\'', r"'\''"))
-        }
+        write!(formatter, "{access} {}", shell_word(&self.key))
     }
 }
 

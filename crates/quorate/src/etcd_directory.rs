@@ -5,6 +5,7 @@ use std::path::Path;
 
 use quorate_replica::{MemberConfig, ReplicaConfig};
 use quorate_store::{EtcdData, OpenError};
+use quorate_types::text::shell_word;
 
 use crate::listen::port;
 
@@ -42,12 +43,12 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
     };
     let (target, start) = match member == directory {
         true => ("NEW_DIR".to_owned(), "with NEW_DIR"),
-        false => (shell_quote(&directory.to_string_lossy()), "again"),
+        false => (shell_word(&directory.to_string_lossy()), "again"),
     };
     let advice = format!(
         "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --skip-hash-check \
          --data-dir {target} --name {} {list}`{cluster_hint}, and start {start}; etcd's files are kept",
-        shell_quote(&database.to_string_lossy()),
+        shell_word(&database.to_string_lossy()),
         config.name,
     );
     Err(rejection(directory, advice))
@@ -91,7 +92,7 @@ fn list_flag(database: &Path, config: &ReplicaConfig) -> (String, bool) {
     if config.etcd_membership && stored.len() > 1 {
         let list = Vec::from_iter(stored.iter().map(|(name, url)| format!("{name}={url}")));
         return (
-            format!("--initial-cluster {}", shell_quote(&list.join(","))),
+            format!("--initial-cluster {}", shell_word(&list.join(","))),
             false,
         );
     }
@@ -104,19 +105,11 @@ fn list_flag(database: &Path, config: &ReplicaConfig) -> (String, bool) {
         );
     }
     let list = Vec::from_iter(config.listed.iter().map(replicas_flag_value));
-    (format!("--replicas {}", shell_quote(&list.join(","))), is_alone)
+    (format!("--replicas {}", shell_word(&list.join(","))), is_alone)
 }
 
 /// Formats the replica for `--replicas`. That form has only one host, so it uses the client host.
 fn replicas_flag_value(member: &MemberConfig) -> String {
     let (peers, liveness) = (port(&member.peer_address), port(&member.liveness_address));
     format!("{}={}/{peers}/{liveness}", member.name, member.client_address)
-}
-
-fn shell_quote(word: &str) -> String {
-    if word.chars().all(|c| c.is_alphanumeric() || "/._-=:,".contains(c)) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }

@@ -1,4 +1,4 @@
-//! Escapes, shortens and wraps untrusted text, so that it is safe to print on a terminal.
+//! Escapes, quotes, shortens and wraps untrusted text, so that it is safe to print on a terminal.
 
 use std::fmt::Write;
 
@@ -58,6 +58,17 @@ pub fn escape_json_control_chars(json: &str) -> String {
         }
     }
     safe
+}
+
+/// Quotes `text` as one word of a shell command. Every message that recommends a command passes users' text through it.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-=:,@".contains(c);
+    // zsh expands a leading `=`.
+    if !text.is_empty() && !text.starts_with('=') && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
 }
 
 /// At most `max` characters of `text`, with an ellipsis in place of the rest.
@@ -137,6 +148,32 @@ mod tests {
             assert!(!safe.chars().any(needs_escape), "{safe}");
             let back: String = serde_json::from_str(&safe).unwrap();
             assert_eq!(back, text);
+        }
+    }
+
+    #[test]
+    fn a_shell_reads_a_quoted_text_as_one_word() {
+        assert_eq!(shell_word("a=10.0.0.1:2379/2380,b"), "a=10.0.0.1:2379/2380,b");
+        for text in [
+            "",
+            "a b",
+            "a;echo b",
+            "$(echo a)",
+            "`echo a`",
+            "it's",
+            "\\\"",
+            "*",
+            "~",
+            "#a",
+            "a\nb",
+            "本",
+        ] {
+            let script = format!("printf '[%s]' {} end", shell_word(text));
+            let output = std::process::Command::new("sh")
+                .args(["-c", &script])
+                .output()
+                .unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("[{text}][end]"));
         }
     }
 

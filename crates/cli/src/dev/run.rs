@@ -11,6 +11,7 @@ use quorate_config::address::CLIENT_PORT;
 use quorate_local::{Balancer, Cluster, ClusterConfig, LocalError};
 use quorate_types::NodeId;
 use quorate_types::format_error_chain;
+use quorate_types::text::shell_word;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -63,7 +64,8 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     let removed = dir.close().map_err(dir_failure);
     let last_lines: Vec<String> = match &kept {
         Some(path) => vec![format!(
-            "data and logs are kept; resume with: quorate dev --dir {path}"
+            "data and logs are kept; resume with: quorate dev --dir {}",
+            shell_word(path)
         )],
         None => Vec::new(),
     };

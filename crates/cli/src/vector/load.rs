@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
+use quorate_types::text::shell_word;
 use serde_json::json;
 
 use crate::connect::{ConnectionFlags, require_catalog_read};
@@ -132,7 +133,8 @@ async fn wait_until_loaded(client: &Client, target: &Target, deadline: Instant) 
         if Instant::now() + PROGRESS_POLL_INTERVAL > deadline {
             return Err(Failure::Failed(format!(
                 "timed out with {} % loaded; loading continues: see `quorate loaded state {}`",
-                progress.percent, target.collection
+                progress.percent,
+                shell_word(&target.collection)
             )));
         }
         tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;

@@ -6,6 +6,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::v1;
+use quorate_types::text::shell_word;
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
@@ -96,9 +97,12 @@ impl AssignmentSelector {
 pub(crate) fn explain_command(collection: &str, database: &str, flags: &str) -> String {
     let database_flag = match database {
         "" | "default" => String::new(),
-        _ => format!(" --database {database}"),
+        _ => format!(" --database {}", shell_word(database)),
     };
-    format!("quorate explain {collection}{database_flag} {flags}")
+    format!(
+        "quorate explain {}{database_flag} {flags}",
+        shell_word(collection)
+    )
 }
 
 json_view! {

@@ -25,6 +25,7 @@ pub(crate) mod removed;
 
 use std::collections::BTreeSet;
 
+use quorate_types::text::shell_word;
 use quorate_types::{Incarnation, Member, MemberName, NodeId};
 
 /// This and the next constant name a voter set in [`MemberError::QuorumAtRisk`].
@@ -69,7 +70,8 @@ impl JoiningReplica {
 pub(crate) enum JoinError {
     #[error(
         "authentication is on, so root must add this replica; run `quorate member add {name} --peer-address \
-         {peer_address} --user root`"
+         {address} --user root`",
+        address = shell_word(.peer_address)
     )]
     NotAdded { name: MemberName, peer_address: String },
     #[error("this replica has not been added to the cluster")]

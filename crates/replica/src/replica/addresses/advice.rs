@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use quorate_types::Member;
+use quorate_types::text::shell_word;
 
 use super::locator::Located;
 
@@ -25,7 +26,8 @@ pub(crate) fn is_loopback(address: &str) -> bool {
 pub(crate) fn update_command(own: &Member, configured: &str, endpoint: &str, members: &[Member]) -> String {
     let update = |member: &Member, address: &str| {
         let id = member.node.0;
-        format!("etcdctl --endpoints {endpoint} member update {id:x} --peer-urls http://{address}")
+        let (endpoint, url) = (shell_word(endpoint), shell_word(&format!("http://{address}")));
+        format!("etcdctl --endpoints {endpoint} member update {id:x} --peer-urls {url}")
     };
     // With etcd's flags, a replica that advertises no URL and listens on all interfaces is named localhost.
     let address = match configured.strip_prefix("localhost:") {
@@ -91,7 +93,7 @@ fn fork_advice(own: &Member, voters: &[Located], learners: &[&Member]) -> Option
          the like on the others, and start them again.{then} With the Helm chart, set recover.id and recover.from instead",
         source.configured.name,
         own.name,
-        entries?.join(",")
+        shell_word(&entries?.join(","))
     ))
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use quorate_host::{Network, entropy};
 use quorate_store::{Damage, Identity, OpenError, Repair};
+use quorate_types::text::shell_word;
 use quorate_types::{Incarnation, Member, MemberName, NodeId, Term, format_error_chain};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -248,7 +249,8 @@ impl StartupRepair<'_> {
                 )
             }
             None if self.bootstrap.etcd_membership => format!(
-                "it is no longer a member; to make it one, run `etcdctl member add {name} --peer-urls http://{configured}`"
+                "it is no longer a member; to make it one, run `etcdctl member add {name} --peer-urls {}`",
+                shell_word(&format!("http://{configured}"))
             ),
             None => "it is no longer a member; to make it one, start it on another, empty data directory"
                 .to_owned(),
