@@ -16,6 +16,7 @@ use crate::output::{Format, Output, TableRow, enum_name};
 use crate::pool_policy;
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const NEW_ITEM_WEIGHT: u64 = 1;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -30,16 +31,16 @@ enum Command {
     /// List the pools
     #[command(after_help = "Example: quorate pool list")]
     List,
-    /// Create or change an item; a new payload restarts it
+    /// Create an item, or change what is given of it; a new payload restarts it
     #[command(after_help = "Example: quorate pool put shards eu-1 s3://bucket/eu-1 --weight 2")]
     Put {
         #[command(flatten)]
         item: ItemName,
-        /// Text that the item's worker receives
+        /// Text that the item's worker receives [default: unchanged, or empty for a new item]
         payload: Option<String>,
-        /// Load that the item puts on its worker
-        #[arg(long, value_name = "N", default_value_t = 1)]
-        weight: u64,
+        /// Load that the item puts on its worker [default: unchanged, or 1 for a new item]
+        #[arg(long, value_name = "N")]
+        weight: Option<u64>,
     },
     /// Delete an item, if it exists
     #[command(after_help = "Example: quorate pool delete shards eu-1")]
@@ -228,10 +229,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             payload,
             weight,
         } => {
-            client
-                .pool(pool)
-                .put(item, payload.clone().unwrap_or_default(), *weight)
-                .await?;
+            put_item(&client.pool(pool), item, payload.as_deref(), *weight).await?;
             output.print(&json!({ "pool": pool, "key": item }), || {
                 format!("{item:?} is in the pool {pool}\n")
             })
@@ -289,6 +287,24 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         }
     };
     arguments.connection.run(run).await
+}
+
+/// An existing item keeps what is not given.
+async fn put_item(pool: &Pool, key: &str, payload: Option<&str>, weight: Option<u64>) -> Result<(), Failure> {
+    let weight = match weight {
+        Some(weight) => {
+            if payload.is_none() && pool.set_weight(key, weight).await? {
+                return Ok(());
+            }
+            weight
+        }
+        None => match pool.get(key).await? {
+            Some(_) if payload.is_none() => return Ok(()),
+            Some(item) => item.weight,
+            None => NEW_ITEM_WEIGHT,
+        },
+    };
+    Ok(pool.put(key, payload.unwrap_or_default(), weight).await?)
 }
 
 async fn list_pools(client: &Client, output: &Output) -> Result<(), Failure> {

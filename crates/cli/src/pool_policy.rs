@@ -51,6 +51,12 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
         pool.set_policy(change).await?;
     }
     let policy = pool.policy().await?;
+    // A policy may precede the pool's items, so a mistyped name is no error.
+    let is_in_use = |found: &v1::PoolInfo| found.name == arguments.pool && found.items + found.workers > 0;
+    let note = match client.pools().await {
+        Ok(pools) if !pools.iter().any(is_in_use) => "no pool of this name has items or workers yet\n",
+        _ => "",
+    };
     let fields = json!({
         "load_deadline_ms": policy.load_deadline_ms,
         "move_budget_percent": policy.move_budget_percent,
@@ -63,7 +69,7 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
     output.print(&fields, || {
         format!(
             "load deadline: {} ms\nmove budget: {}%\nitems per worker: {}\nrestart grace: {}\nstandbys: {}\n\
-             set aside after crashes: {}\nprepared updates: {}\n",
+             set aside after crashes: {}\nprepared updates: {}\n{note}",
             policy.load_deadline_ms(),
             policy.move_budget_percent(),
             policy

@@ -157,7 +157,7 @@ async fn a_command_logs_in_with_the_secret_unless_it_has_a_user() {
     let secret = ["--secret-file", file.path().to_str().unwrap()];
     let cluster = TestCluster::with_flags(1, &secret).await;
     enable_auth(&cluster.local.seeds()[0]).await;
-    let put = |flags: &[&'static str]| [&words("pool put p k"), flags].concat();
+    let put = |flags: &[&'static str]| [&words("pool put p k text --weight 1"), flags].concat();
     assert!(cluster.fails(&put(&[])).contains("needs a login"));
     cluster.succeeds(&[&put(&[])[..], &secret].concat());
     for (name, value) in [("QUORATE_SECRET", SECRET), ("QUORATE_SECRET_FILE", secret[1])] {
@@ -228,5 +228,5 @@ async fn a_user_that_may_only_write_fails_before_a_change_whose_result_it_must_r
         assert!(error.contains("grant-permission ROLE read "), "{line}: {error}");
     }
     assert_eq!(state(), before);
-    cluster.succeeds(&words("pool put p k --user writer:writer"));
+    cluster.succeeds(&words("pool put p k text --weight 1 --user writer:writer"));
 }

@@ -40,7 +40,7 @@ async fn at_the_client_port_the_commands_name_the_right_address() {
     let backup = cluster.local.processes()[0].data_dir().with_extension("snap");
     for line in [
         "status",
-        "pool put p key",
+        "pool put p key text --weight 1",
         "pool list",
         "leader transfer",
         "member remove a --force",

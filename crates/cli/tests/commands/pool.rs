@@ -68,6 +68,35 @@ async fn a_policy_is_set_in_parts_obeyed_and_reset() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_put_changes_only_what_it_names() {
+    let cluster = TestCluster::start(1).await;
+    let pool = cluster.local.client().unwrap().pool("p");
+    let is_unused = || {
+        cluster
+            .succeeds(&words("pool policy p"))
+            .contains("no pool of this name")
+    };
+    assert!(is_unused());
+    for (key, arguments, payload, weight) in [
+        ("ab", " --weight 3", "", 3),
+        ("a", " one", "one", 1),
+        ("a", " --weight 5", "one", 5),
+        ("a", " two", "two", 5),
+        ("a", "", "two", 5),
+        ("a", " three --weight 1", "three", 1),
+    ] {
+        cluster.succeeds(&words(&format!("pool put p {key}{arguments}")));
+        let item = pool.get(key).await.unwrap().unwrap();
+        assert_eq!(
+            (&item.payload[..], item.weight),
+            (payload.as_bytes(), weight),
+            "{arguments}"
+        );
+    }
+    assert!(!is_unused());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn items_are_balanced_drained_and_repaired() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.local.client().unwrap();
