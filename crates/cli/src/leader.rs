@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::connect::{ConnectionFlags, one_database};
 use crate::exit::Failure;
 use crate::leader_priorities::{self, LeaderPriorities};
+use crate::member_selector::select;
 use crate::output::print_note;
 use crate::output::text::escape_control_chars;
 
@@ -112,11 +113,10 @@ fn preferred_voter<'a>(
     (priorities.get(&best.node_id)? > priorities.get(&leader.0)?).then_some(best)
 }
 
-/// The member with this name, or else with this node id.
+/// The member with this name or node id. Of two with one name, it is the voter.
 fn find_node(text: &str, members: &[v1::MemberInfo]) -> Result<NodeId, Failure> {
-    let named = members.iter().find(|member| member.name == text);
-    let id: Option<u64> = text.parse().ok();
-    let found = named.or_else(|| members.iter().find(|member| Some(member.node_id) == id));
+    let found = select(text, members, |member| (member.name.as_str(), member.node_id))?;
+    let found = found.into_iter().max_by_key(|member| member.voter);
     found.map(|member| NodeId(member.node_id)).ok_or_else(|| {
         let known: Vec<String> = members
             .iter()
@@ -172,10 +172,11 @@ mod tests {
     }
 
     #[test]
-    fn successor_is_found_by_name_before_node_id() {
+    fn successor_is_found_by_name_or_node_id() {
         let cases = [
             ("a", Some(1)),
-            ("1", Some(2)),
+            ("1", None),
+            ("name=1", Some(2)),
             ("2", Some(2)),
             ("3", Some(3)),
             ("03", Some(3)),

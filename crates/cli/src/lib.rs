@@ -19,6 +19,7 @@ mod kubernetes;
 mod leader;
 mod leader_priorities;
 mod member;
+mod member_selector;
 mod output;
 mod pool;
 mod pool_policy;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
+use crate::member_selector::as_name;
 use crate::output::print_note;
 use list::MemberList;
 
@@ -76,7 +77,7 @@ If the leader is removed, it transfers leadership first.")]
                       the same name, and it rejoins and replaces its old membership."
     )]
     Replace {
-        /// Member to remove, by name or node id
+        /// Member to remove, by name or node id; write name=3 or id=3 if both exist
         #[arg(value_name = "OLD", value_parser = NonEmptyStringValueParser::new())]
         old: String,
         /// Learner to promote, by name or node id
@@ -87,7 +88,7 @@ If the leader is removed, it transfers leadership first.")]
 
 #[derive(Debug, clap::Args)]
 struct Names {
-    /// Replicas, by name or node id
+    /// Replicas, by name or node id; write name=3 or id=3 if both exist
     #[arg(value_name = "NAME|ID", required = true, value_parser = NonEmptyStringValueParser::new())]
     names: Vec<String>,
 }
@@ -139,12 +140,12 @@ async fn approve(client: &Client, names: &[String], peer_address: Option<String>
         ));
     }
     let list = read_members(client).await?;
-    for name in names
-        .iter()
-        .filter(|name| peer_address.is_some() || !list.contains(name))
-    {
+    for name in names {
+        if peer_address.is_none() && list.contains(name)? {
+            continue;
+        }
         let member = v1::AddPendingMemberRequest {
-            name: name.clone(),
+            name: as_name(name).to_owned(),
             peer_address: peer_address.clone().unwrap_or_default(),
         };
         client.cluster().add_pending_member(member).await?;

@@ -4,6 +4,7 @@ use quorate_client::v1;
 use serde::Serialize;
 
 use crate::exit::Failure;
+use crate::member_selector::select;
 use crate::output::TableRow;
 use crate::output::table::{Column, left, right};
 
@@ -100,25 +101,16 @@ impl MemberList {
         self
     }
 
-    pub(super) fn contains(&self, name_or_id: &str) -> bool {
-        !self.find(name_or_id).is_empty()
+    pub(super) fn contains(&self, name_or_id: &str) -> Result<bool, Failure> {
+        Ok(!self.find(name_or_id)?.is_empty())
     }
 
     pub(crate) fn members(&self) -> &[Member] {
         &self.0
     }
 
-    /// The members with this name, or else the member with this node id.
-    fn find(&self, text: &str) -> Vec<&Member> {
-        let named: Vec<&Member> = self.0.iter().filter(|member| member.name == text).collect();
-        if !named.is_empty() {
-            return named;
-        }
-        let id: Option<u64> = text.parse().ok();
-        self.0
-            .iter()
-            .filter(|member| Some(member.node_id) == id)
-            .collect()
+    fn find(&self, text: &str) -> Result<Vec<&Member>, Failure> {
+        select(text, &self.0, |member| (member.name.as_str(), member.node_id))
     }
 
     fn resolve_id(&self, name_or_id: &str) -> Result<u64, Failure> {
@@ -126,7 +118,8 @@ impl MemberList {
     }
 
     fn resolve(&self, name_or_id: &str) -> Result<&Member, Failure> {
-        match self.find(name_or_id)[..] {
+        let found = self.find(name_or_id)?;
+        match found[..] {
             [member] => Ok(member),
             [] => {
                 let known: Vec<String> = self
@@ -139,7 +132,7 @@ impl MemberList {
                     known.join(", ")
                 )))
             }
-            [..] => Err(ambiguous_name_error(name_or_id, &self.find(name_or_id))),
+            [..] => Err(ambiguous_name_error(name_or_id, &found)),
         }
     }
 
@@ -150,9 +143,6 @@ impl MemberList {
     /// The node ids of the voter `old` and of its replacement `new`. A removal is permanent, so other roles are rejected.
     pub(super) fn resolve_replacement(&self, old: &str, new: &str) -> Result<(u64, u64), Failure> {
         let (leaving, staying) = (self.resolve(old)?, self.resolve(new)?);
-        // A replacement that was interrupted after the promotion has left one voter too many.
-        let voters = self.0.iter().filter(|member| member.voter).count();
-        let is_half_done = voters.is_multiple_of(2) && staying.connected;
         let why = match (leaving.voter, staying.voter) {
             _ if leaving == staying => format!("{old} cannot replace itself"),
             (false, true) => format!(
@@ -161,10 +151,10 @@ impl MemberList {
             (false, false) => {
                 format!("{old} is not a voter; to remove a learner, use `quorate member remove`")
             }
-            (true, true) if !is_half_done => format!(
+            (true, true) => format!(
                 "{new} is already a voter, so it cannot replace {old}; name a learner, or use `quorate member remove`"
             ),
-            (true, _) => return Ok((leaving.node_id, staying.node_id)),
+            (true, false) => return Ok((leaving.node_id, staying.node_id)),
         };
         Err(Failure::Usage(why))
     }
@@ -172,7 +162,8 @@ impl MemberList {
     /// Why one of `names` cannot be promoted yet, or `None` if all can.
     pub(super) fn reason_to_wait(&self, names: &[String]) -> Result<Option<String>, Failure> {
         for name in names {
-            let why = match self.find(name)[..] {
+            let found = self.find(name)?;
+            let why = match found[..] {
                 [] => format!("{name} has not joined yet"),
                 [member] if member.voter => continue,
                 [member] if !member.connected => format!("{name} is not connected to the leader"),
@@ -181,7 +172,7 @@ impl MemberList {
                     Some(behind) if behind > LAG_ENTRIES_MAX => format!("{name} is {behind} entries behind"),
                     Some(_) => continue,
                 },
-                [..] => return Err(ambiguous_name_error(name, &self.find(name))),
+                [..] => return Err(ambiguous_name_error(name, &found)),
             };
             return Ok(Some(why));
         }
@@ -294,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_needs_a_voter_and_a_learner_unless_it_is_half_done() {
+    fn a_replacement_needs_a_voter_and_a_learner() {
         let mut list = MemberList::of(1, &status());
         let rejection = |list: &MemberList, old, new| match list.resolve_replacement(old, new) {
             Err(Failure::Usage(line)) => line,
@@ -312,8 +303,7 @@ mod tests {
         }
         let promoted = list.0.iter_mut().find(|member| member.name == "d");
         promoted.unwrap().voter = true;
-        assert_eq!(list.resolve_replacement("3", "d"), Ok((3, 41)));
-        assert!(rejection(&list, "d", "3").contains("3 is already a voter"));
+        assert!(rejection(&list, "3", "d").contains("d is already a voter"));
     }
 
     #[test]
