@@ -12,7 +12,7 @@ use quorate_kv::KvCommand;
 use quorate_machine::{Command, Reply, StateImage};
 use quorate_types::{BootId, Member, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::config::MemberConfig;
@@ -34,6 +34,8 @@ const REQUESTS_MAX: usize = 16;
 /// The leader stops waiting for a change after this time. The change may still commit.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const LEARNER_WAIT_MAX: Duration = Duration::from_secs(2);
+const LEARNER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 type ResultSender<T, E = MemberError> = oneshot::Sender<Result<T, E>>;
 
@@ -184,8 +186,8 @@ impl MemberManagerTask {
         if let Some(relocation) = &change.relocate {
             self.relocate(relocation).await?;
         }
-        let view = self.view()?;
-        match plan::change(&view, change)? {
+        let (view, step) = self.next_step(change).await?;
+        match step {
             ChangeStep::Nothing => self.drop_pending(&view, &change.remove).await,
             ChangeStep::TransferLeadership { to } => {
                 if !view.voters.contains(&to) {
@@ -211,6 +213,21 @@ impl MemberManagerTask {
                 tracing::info!(voters = %names(&view, &voters), "membership changed");
                 Ok(())
             }
+        }
+    }
+
+    /// Plans `change`, after a short wait for a connected learner that seems to be behind. A new leader, such as the
+    /// successor of one that is being replaced, first has to find out where each log ends.
+    async fn next_step(&self, change: &MemberChange) -> Result<(ClusterView, ChangeStep), MemberError> {
+        let deadline = Instant::now() + LEARNER_WAIT_MAX;
+        loop {
+            let view = self.view()?;
+            match plan::change(&view, change) {
+                Err(MemberError::Behind { node, .. })
+                    if view.connected.contains(&node) && Instant::now() < deadline => {}
+                step => return Ok((view, step?)),
+            }
+            sleep(LEARNER_POLL_INTERVAL).await;
         }
     }
 
