@@ -26,7 +26,7 @@ pub fn replica_of_store(store: &KeyStore) -> &Replica {
 pub mod backup {
     pub use quorate_machine::Counts;
     pub use quorate_replica::{
-        Backup, BackupContents, BackupError, LoadedBackup, Restored, inspect, restore,
+        Backup, BackupContents, BackupError, LoadedBackup, Restored, cluster_of, inspect, restore,
     };
     pub use quorate_store::data_directory_around;
 }

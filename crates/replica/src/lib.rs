@@ -36,7 +36,7 @@ mod services;
 mod state;
 
 pub use backup::{
-    Backup, BackupContents, BackupError, LoadedBackup, Restored, SealedBackup, inspect, restore,
+    Backup, BackupContents, BackupError, LoadedBackup, Restored, SealedBackup, cluster_of, inspect, restore,
 };
 pub use base::config::{
     AutoCompaction, ConfigError, Listeners, MemberConfig, NetworkAndClock, ReplicaConfig, SnapshotEvery,

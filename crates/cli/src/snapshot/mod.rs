@@ -86,7 +86,7 @@ struct Save {
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
-    /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files. The volume must hold one more
+    /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files and the newest of each other cluster id. The volume must hold one more
     #[arg(long, value_name = "COUNT", conflicts_with = "force")]
     keep: Option<NonZeroUsize>,
     /// With --keep, name the files TEXT-TIME.snap. Clusters that share a directory need different prefixes

@@ -2,10 +2,17 @@
 //!
 //! A backup is deleted only if `keep` later ones exist, so saves that run together never delete each other's
 //! last one. Names in the future are neither counted nor deleted: after a wrong clock they would displace new backups.
+//!
+//! The newest backup of each cluster id stays. A cluster that has lost its volumes starts empty under a new id, and its
+//! backups must not displace the last one with the data.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
+
+use quorate::unstable::backup::cluster_of;
+use quorate_types::ClusterId;
 
 use super::temporary::remove_abandoned;
 use crate::output::print_note;
@@ -59,20 +66,41 @@ impl Retention<'_> {
         Ok(names)
     }
 
-    /// Deletes all but the newest `keep` backups up to `time`, and what killed saves have left.
-    pub(super) fn prune(&self, time: SystemTime) -> io::Result<()> {
+    /// Deletes all but the newest `keep` backups up to `time`, and what killed saves have left. Returns the names of
+    /// the older backups that stay, because each may be the newest of its cluster.
+    pub(super) fn prune(&self, time: SystemTime) -> io::Result<Vec<String>> {
+        self.prune_by(time, cluster_of)
+    }
+
+    fn prune_by(
+        &self,
+        time: SystemTime,
+        cluster_of: impl Fn(&Path) -> Option<ClusterId>,
+    ) -> io::Result<Vec<String>> {
         remove_abandoned(self.directory, |target| self.is_backup(target));
-        let backups = self.list(time)?;
-        let beyond_count = &backups[..backups.len().saturating_sub(self.keep)];
-        for name in beyond_count {
-            match fs::remove_file(self.directory.join(name)) {
+        let (mut clusters, mut spared) = (BTreeSet::new(), Vec::new());
+        for (newer, name) in self.list(time)?.into_iter().rev().enumerate() {
+            let path = self.directory.join(&name);
+            let cluster = cluster_of(&path);
+            // Files that this user may not read can be good backups, so they count as one more cluster.
+            let is_denied =
+                || fs::File::open(&path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
+            let is_newest = (cluster.is_some() || is_denied()) && clusters.insert(cluster);
+            if newer < self.keep {
+                continue;
+            }
+            if is_newest {
+                spared.push(name);
+                continue;
+            }
+            match fs::remove_file(&path) {
                 Ok(()) => print_note(&format!("deleted {name}")),
                 // Another save was faster.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        Ok(spared)
     }
 
     /// What to do if another backup does not fit.
@@ -94,6 +122,36 @@ fn fits_pattern(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_newest_backup_of_each_cluster_stays() {
+        let time = |day: usize| UNIX_EPOCH + Duration::from_secs(day as u64 * 86_400);
+        let cluster_of = |path: &Path| fs::read_to_string(path).ok()?.parse().ok().map(ClusterId);
+        for (clusters, want_spared, want_left) in [
+            (["1", "1", "1", "1", "1"], vec![], 2),
+            (["1", "1", "2", "2", "2"], vec![1], 3),
+            (["1", "1", "1", "1", "2"], vec![], 2),
+            (["1", "2", "junk", "3", "3"], vec![1, 0], 4),
+            (["1", "1", "1", "junk", "junk"], vec![2], 3),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let retention = Retention {
+                directory: directory.path(),
+                prefix: "quorate",
+                keep: 2,
+            };
+            for (day, cluster) in clusters.iter().enumerate() {
+                fs::write(retention.path_at(time(day)), cluster).unwrap();
+            }
+            let want_spared = Vec::from_iter(want_spared.into_iter().map(|day| retention.name_at(time(day))));
+            assert_eq!(
+                retention.prune_by(time(9), cluster_of).unwrap(),
+                want_spared,
+                "{clusters:?}"
+            );
+            assert_eq!(retention.list(time(9)).unwrap().len(), want_left, "{clusters:?}");
+        }
+    }
 
     #[test]
     fn prune_keeps_the_newest_backups_later_ones_and_unrelated_files() {

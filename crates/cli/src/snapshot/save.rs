@@ -81,8 +81,13 @@ pub(super) async fn run_in_directory(
     };
     let (time, view) = with_download(connection, save).await?;
     connection.output().print(&view, || view.show())?;
-    let pruned = retention.prune(time);
-    pruned.map_err(|error| io_failure("delete old backups in", directory, &error))
+    let spared = retention.prune(time);
+    for name in spared.map_err(|error| io_failure("delete old backups in", directory, &error))? {
+        print_note(&format!(
+            "kept {name}, the newest backup of another cluster id; delete it when you no longer need that data"
+        ));
+    }
+    Ok(())
 }
 
 /// Waits for a second whose name no other save has taken, and returns that time.

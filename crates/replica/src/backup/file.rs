@@ -60,6 +60,11 @@ pub fn inspect(path: &Path) -> Result<BackupContents, BackupError> {
     read(path).map(|(contents, ..)| contents)
 }
 
+/// The cluster that a backup was taken from. It reads only the start of the file.
+pub fn cluster_of(path: &Path) -> Option<ClusterId> {
+    ClusterId::from_bytes(&open(path).ok()?.0.cluster_id)
+}
+
 pub(super) fn read(path: &Path) -> Result<(BackupContents, StateImage, BackupHeader), BackupError> {
     let (header, mut file) = open(path)?;
     let invalid_records = |cause| BackupError::Records {

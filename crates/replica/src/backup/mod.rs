@@ -17,7 +17,7 @@ mod sealed;
 mod tests;
 
 pub use error::BackupError;
-pub use file::{BackupContents, inspect};
+pub use file::{BackupContents, cluster_of, inspect};
 pub use loaded::LoadedBackup;
 pub use restore::{Restored, restore};
 pub use save::Backup;
