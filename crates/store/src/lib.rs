@@ -34,8 +34,9 @@ pub use metadata::{MembershipRecord, StoreMetadata};
 pub use repair::{DIRECTORY_DISPLACED, Damage, Findings, Repair, Scrub, TornWrite};
 pub use repairable::RepairableStore;
 pub use snapshot::{
-    Encoder as SnapshotEncoder, EtcdTrailer, RECORDS_PER_WRITE, Snapshot, SnapshotFile, SnapshotId,
-    SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotRecords, SnapshotWriter,
+    Encoder as SnapshotEncoder, EtcdTrailer, MAGIC as SNAPSHOT_MAGIC, RECORDS_PER_WRITE, Snapshot,
+    SnapshotFile, SnapshotId, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotRecords,
+    SnapshotWriter,
 };
 pub use stats::StoreStats;
 pub use store::{Entry, EntryKind, LogState, Store, Vote, WriteCallback};

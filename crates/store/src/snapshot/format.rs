@@ -23,7 +23,8 @@ use crate::error::SnapshotError;
 use crate::limits::{MEMBERSHIP_BYTES_MAX, RECORD_BYTES_MAX};
 
 pub(crate) const FORMAT: u16 = 1;
-const MAGIC: &[u8; 8] = b"QRTESNAP";
+/// The first bytes of a snapshot file.
+pub const MAGIC: &[u8; 8] = b"QRTESNAP";
 const BLOCK: u8 = 1;
 const END: u8 = 2;
 /// A block is closed at this size: large enough for efficient disk writes, small enough for a peer message.

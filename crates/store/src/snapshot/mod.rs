@@ -13,7 +13,7 @@ use quorate_host::BoxFuture;
 use crate::error::{SnapshotError, StoreError};
 
 pub use file::SnapshotFile;
-pub use format::Encoder;
+pub use format::{Encoder, MAGIC};
 pub(crate) use format::{Frame, FrameReader, ReadError, damaged, decode_position, encode_position, verify};
 pub use meta::{RECORDS_PER_WRITE, Snapshot, SnapshotId, SnapshotMeta, SnapshotRecords};
 pub use trailer::EtcdTrailer;
