@@ -183,6 +183,23 @@ async fn unavailable_directories_and_ports_are_reported() {
         assert!(line.contains(want), "{case}: {line}");
         assert_eq!(output.status.code(), Some(code), "{case}: {line}");
     }
+    let unset = [
+        "serve",
+        "--replicas",
+        &free,
+        "--name",
+        "a",
+        "--http",
+        "off",
+        "--log",
+        "off",
+        "--bind",
+        "127.0.0.1",
+    ];
+    let output = quorate(directory.path(), &unset, &[]);
+    assert!(single_stderr_line("unset", &output).contains("--data-dir"));
+    assert_eq!(output.status.code(), Some(2));
+    assert!(!directory.path().join("quorate-data").exists());
     cluster.assert_converged().await;
 }
 

@@ -45,6 +45,9 @@ pub struct Settings {
     pub peers_dns: Option<String>,
     /// The directory of the log and the snapshots.
     pub data_dir: PathBuf,
+    /// `data_dir` is only the default, which a replica of a list may not use: in another working directory, it would
+    /// start empty.
+    pub lacks_data_dir: bool,
     /// The local bind address of the client, peer and liveness ports.
     pub bind: Option<String>,
     /// The address of probes, metrics and the console.
@@ -250,6 +253,7 @@ impl Settings {
             join_only,
             peers_dns: values.optional("peers-dns", |domain| Ok(domain.trim_matches('.').to_owned()))?,
             data_dir: values.path("data-dir")?.unwrap_or_default(),
+            lacks_data_dir: !is_standalone && !values.has("data-dir"),
             bind,
             http,
             operator_address: values.parse("operator-address", |text| {
@@ -443,7 +447,16 @@ mod tests {
         assert_eq!(settings.txn_ops_max, quorate_etcd::limits::TXN_OPS_MAX);
         assert_eq!(settings.bind, None);
         assert_eq!((settings.kv_quota_bytes, settings.compaction), (None, None));
-        assert_eq!(settings.data_dir, Path::new("quorate-data"));
+    }
+
+    #[test]
+    fn only_a_standalone_replica_has_a_default_data_directory() {
+        let standalone = merged("", None).unwrap();
+        assert_eq!(standalone.data_dir, Path::new("quorate-data"));
+        assert!(!standalone.lacks_data_dir);
+        assert!(with_replicas("").unwrap().lacks_data_dir);
+        assert!(!with_replicas("--data-dir d").unwrap().lacks_data_dir);
+        assert!(!merged(LIST, Some("data_dir = 'd'")).unwrap().lacks_data_dir);
     }
 
     #[test]

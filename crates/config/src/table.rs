@@ -62,7 +62,7 @@ pub const SETTINGS: &[Setting] = &[
         "Only join a running cluster, never form a new one. `--replicas` then names this replica and \
          members of that cluster"),
     setting("data-dir", "DIR", Some("quorate-data"),
-        "Directory for the Raft log and snapshots; created if missing"),
+        "Directory for the Raft log and snapshots; created if missing. Required with `--replicas` or `--peers-dns`"),
     setting("bind", "HOST", None,
         "Local address of the client, peer and liveness ports. Defaults to this replica's listed address \
          if that is loopback or `localhost`, and otherwise to all interfaces: `0.0.0.0` for IPv4, or `::`"),

@@ -6,6 +6,7 @@ use quorate_config::environment::Environment;
 use quorate_config::{RawSettings, Settings};
 
 use crate::coordinator::{Builder, Coordinator};
+use crate::startup::Storage;
 
 /// Why a configuration file, a flag or a variable cannot be used. The message is one line. For an unknown key or an invalid value,
 /// it names the key and its line.
@@ -16,8 +17,8 @@ pub struct ConfigFileError(pub(crate) String);
 impl Builder {
     /// Reads the TOML file of `quorate serve --config`. Builder methods called afterwards override its values.
     ///
-    /// - The file must have `replicas` or `peers_dns`. Other keys have the defaults of `quorate serve`: the
-    ///   name is the host name, the data is in `./quorate-data`, and HTTP is served on port 9091.
+    /// - The file must have `replicas` or `peers_dns`, and `data_dir` unless [`Self::data_dir`] sets it. Other keys
+    ///   have the defaults of `quorate serve`: the name is the host name, and HTTP is served on port 9091.
     /// - `QUORATE_*` environment variables are not read. A leading `~` in a path is the home directory.
     /// - `log`, `log_format` and `memory_holder` are for the `quorate` binary. They must be valid, but have no
     ///   effect here.
@@ -70,6 +71,9 @@ impl Builder {
         builder.0.requirements.login = settings.require_login;
         builder.0.requirements.permissions = settings.require_permissions;
         builder.0.secret.clone_from(&settings.secret);
+        if settings.lacks_data_dir {
+            builder.0.storage = Some(Storage::Unset);
+        }
         if let Some(domain) = &settings.peers_dns {
             builder = builder.peers_dns(domain);
         }

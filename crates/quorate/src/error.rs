@@ -36,7 +36,10 @@ pub enum StartError {
     #[error(transparent)]
     Leases(#[from] LeasePolicyError),
     /// Neither a data directory nor a store was given.
-    #[error("no data directory is set; give a data directory")]
+    #[error(
+        "no data directory is set; give a data directory with --data-dir or data_dir. If this replica has run without \
+         one, its data is in quorate-data in the working directory of that time"
+    )]
     NoStore,
     /// A TLS file cannot be used.
     #[error(transparent)]

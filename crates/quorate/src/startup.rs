@@ -95,6 +95,8 @@ pub(crate) struct RunningReplica {
 pub(crate) enum Storage {
     Directory(PathBuf),
     Open(Arc<dyn Store>),
+    /// The settings name no directory. Only the start fails, because a file is often checked without the unit's variables.
+    Unset,
 }
 
 impl Default for StartOptions {
@@ -214,6 +216,7 @@ impl StartOptions {
         // A store of the caller's may be simulated or in memory, so the process's size says nothing about it.
         let memory = matches!(storage, Storage::Directory(_)).then(crate::allocator::process_memory);
         let (store, etcd_check) = match storage {
+            Storage::Unset => return Err(StartError::NoStore),
             Storage::Open(store) => (store, None),
             Storage::Directory(directory) => {
                 let opening = RepairableStore::open_as(&directory, config.etcd_membership, |damage| {
