@@ -2,7 +2,6 @@
 
 pub(crate) mod data_version;
 pub(crate) mod error;
-mod finite;
 pub(crate) mod handle;
 pub(crate) mod json;
 pub(crate) mod peers;
@@ -15,6 +14,7 @@ pub(crate) mod proposal;
 pub(crate) mod quiet_tables;
 mod read_set;
 pub(crate) mod read_tables;
+mod shape;
 pub(crate) mod snapshot;
 pub(crate) mod swap;
 pub(crate) mod sweep;
