@@ -140,11 +140,11 @@ impl LeaderGuard {
         if !is_accepted {
             tx.discard_changes();
         }
-        for problem in tx.take_dropped_fields() {
-            health.record(problem);
-        }
         let (ids_requested, proposal) = (tx.ids_requested(), Proposal::new(tx));
         health.note_keys(proposal.iter().flat_map(|proposal| proposal.writes.keys()));
+        if let Err(StoreError::UnknownField { key, field }) = &proposal {
+            health.record(Problem::new(Kind::UnknownField, &run.origin.method, key, field));
+        }
         Ok(Output {
             is_accepted,
             ids_requested,

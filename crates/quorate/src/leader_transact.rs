@@ -138,11 +138,13 @@ impl LeaderGuard {
                     Ok(Commit::NotAppended) => return Err(StoreError::unavailable(Unavailable::TimedOut)),
                     Err(StoreError::Conflict) if may_retry => conflicts += 1,
                     // The reads were not checked, so the cause may be a write that never commits.
-                    Err(StoreError::Invalid(_) | StoreError::Full(_) | StoreError::Unavailable(_))
-                        if has_joined =>
-                    {
-                        was_rejected = true
-                    }
+                    Err(
+                        StoreError::Invalid(_)
+                        | StoreError::Full(_)
+                        | StoreError::Unavailable(_)
+                        | StoreError::Undecodable { .. }
+                        | StoreError::UnknownField { .. },
+                    ) if has_joined => was_rejected = true,
                     Err(error) => return Err(error),
                 }
             }

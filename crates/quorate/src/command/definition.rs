@@ -91,7 +91,7 @@ pub enum NotExecuted {
     ResourceExhausted,
     /// Its key was used for another command or request.
     KeyReused,
-    /// The leader's build lacks the command, or cannot decode the whole request, as in a rolling upgrade.
+    /// The leader's build lacks the command, or a field of the request or of a row that it replaces, as in a rolling upgrade.
     Unsupported,
     /// The handler panicked, exceeded its budget or passed on another [`StoreError`]. Without
     /// [`Handle::with_detailed_errors`](crate::Handle::with_detailed_errors), this also stands for the next two.
@@ -112,6 +112,7 @@ impl<E> From<StoreError> for CommandError<E> {
             StoreError::Overloaded | StoreError::Full(_) => NotExecuted::ResourceExhausted,
             StoreError::Exists { .. } => NotExecuted::AlreadyExists,
             StoreError::Invalid(_) => NotExecuted::Invalid,
+            StoreError::UnknownField { .. } => NotExecuted::Unsupported,
             _ => NotExecuted::Failed,
         };
         Self::NotExecuted(cause, error.to_string())

@@ -20,8 +20,8 @@ use crate::leader_guard::LeaderGuard;
 use crate::leader_transact::CallOptions;
 use crate::service::handler::{self, UserService};
 use crate::store::error::StoreError;
-use crate::store::json;
 use crate::store::transaction::Transaction;
+use crate::store::{json, unknown_fields};
 
 /// Decodes a request, before the transaction takes its turn.
 pub(crate) type Handler = Arc<dyn Fn(&[u8]) -> Result<Closure, String> + Send + Sync>;
@@ -40,7 +40,7 @@ where
     Arc::new(move |encoded| {
         let request: R = serde_json::from_slice(encoded).map_err(|error| error.to_string())?;
         // An older build would ignore a field such as `dry_run`.
-        if !allows_unknown_fields && let Some(field) = json::unknown_fields::<R>(encoded).first() {
+        if !allows_unknown_fields && let Ok(Some(field)) = unknown_fields::find::<R>(encoded, &[]) {
             return Err(format!("it does not know the field {field}"));
         }
         let handler = Arc::clone(&handler);

@@ -13,7 +13,7 @@ pub(crate) enum Kind {
     ViewPanic,
     UndecodableRow,
     SkippedRow,
-    DroppedFields,
+    UnknownField,
     TaskFailure,
     CallFailure,
     OverBudget,
@@ -28,7 +28,7 @@ impl Kind {
             Self::ViewPanic => "view_panic",
             Self::UndecodableRow => "undecodable_row",
             Self::SkippedRow => "skipped_row",
-            Self::DroppedFields => "dropped_fields",
+            Self::UnknownField => "unknown_field",
             Self::TaskFailure => "task_failure",
             Self::CallFailure => "call_failure",
             Self::OverBudget => "over_budget",
@@ -107,10 +107,10 @@ impl fmt::Display for Problem {
                 "the undecodable row {key} is skipped: {cause}; install the build that wrote it, or, if it is a \
                  mistake, correct it or run {delete}"
             ),
-            Kind::DroppedFields => write!(
+            Kind::UnknownField => write!(
                 f,
-                "an update of the row {key} drops fields that this build does not know: {cause}; finish the \
-                 upgrade, and write new fields only after raising the data version"
+                "a write of {source} failed, because the row {key} has a field that this build does not know: {cause}; \
+                 install the build that wrote it, or name the field in Table::removed_fields"
             ),
             Kind::TaskFailure => write!(
                 f,

@@ -49,6 +49,15 @@ pub enum StoreError {
         /// The decoder's message.
         why: String,
     },
+    /// A write would erase a field that the row's type lacks. See [`Table::removed_fields`](crate::Table::removed_fields).
+    #[error("the write would erase the field {field} of the row {key}, which this build does not know")]
+    #[non_exhaustive]
+    UnknownField {
+        /// The whole key, as `etcdctl` shows it.
+        key: String,
+        /// The field's path in the row, such as `.limits.bytes`.
+        field: String,
+    },
     /// The changes that a watch needs are no longer kept.
     #[error("the changes were compacted; read the table again, and watch from there")]
     Compacted,
@@ -117,7 +126,9 @@ impl From<StoreError> for Status {
             StoreError::Conflict => Self::aborted(message),
             StoreError::Exists { .. } => Self::already_exists(message),
             StoreError::Full(_) | StoreError::Overloaded => Self::resource_exhausted(message),
-            StoreError::OverBudget { .. } => Self::failed_precondition(message),
+            StoreError::OverBudget { .. } | StoreError::UnknownField { .. } => {
+                Self::failed_precondition(message)
+            }
             StoreError::Invalid(_) => Self::invalid_argument(message),
             StoreError::Undecodable { .. } => Self::internal(message),
             StoreError::Compacted => Self::out_of_range(message),

@@ -1,10 +1,7 @@
 //! The JSON form of a row.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use super::shape::hash_of;
 
@@ -21,39 +18,6 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u
         );
     }
     Ok(json)
-}
-
-/// The paths of the fields in `stored` that do not survive a round trip through `T`.
-pub(crate) fn unknown_fields<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Vec<String> {
-    let known = serde_json::from_slice::<T>(stored).and_then(|value| serde_json::to_vec(&value));
-    let mut paths = BTreeSet::new();
-    if let Ok(known) = known
-        && known != stored
-        && let (Ok(stored), Ok(known)) = (serde_json::from_slice(stored), serde_json::from_slice(&known))
-    {
-        let mut kept = BTreeSet::new();
-        collect_paths(&stored, "", &mut paths);
-        collect_paths(&known, "", &mut kept);
-        paths = &paths - &kept;
-    }
-    paths.into_iter().collect()
-}
-
-/// The elements of an array share a path, because a set does not keep their order. A `null` holds no data.
-fn collect_paths(value: &Value, path: &str, paths: &mut BTreeSet<String>) {
-    match value {
-        Value::Array(elements) => elements
-            .iter()
-            .for_each(|element| collect_paths(element, path, paths)),
-        Value::Object(fields) => {
-            for (name, field) in fields.iter().filter(|(_, field)| !field.is_null()) {
-                let path = format!("{path}.{name}");
-                collect_paths(field, &path, paths);
-                paths.insert(path);
-            }
-        }
-        _ => {}
-    }
 }
 
 #[cfg(test)]
@@ -148,22 +112,5 @@ mod tests {
         encode(&sets).unwrap();
         encode(&[Size::Small(1), Size::Large(u64::MAX), Size::Flat { width: 1 }]).unwrap();
         encode(&serde_json::json!({ "a": [1, -1, 1.0, 0.1_f32, null, "b"] })).unwrap();
-    }
-
-    #[test]
-    fn only_unknown_fields_with_a_value_are_reported() {
-        let unknown = |json: &str| unknown_fields::<Node>(json.as_bytes()).join(" ");
-        assert_eq!(
-            unknown(r#"{"rack":1,"children":[{},{"zone":"a"}]}"#),
-            ".children.zone .rack"
-        );
-        for json in [
-            "{}",
-            r#"{ "children": [], "weight": 1 }"#,
-            r#"{"rack":null}"#,
-            "a typo",
-        ] {
-            assert_eq!(unknown(json), "", "{json}");
-        }
     }
 }

@@ -6,8 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::StoreError;
-use super::json;
-use crate::health::problem::{Kind, Problem};
+use super::{json, unknown_fields};
 
 /// Names a table and the type of its rows: `const JOBS: Table<Job> = Table::new("jobs");`.
 ///
@@ -16,7 +15,8 @@ pub struct Table<T> {
     prefix: [&'static str; 3],
     encode: fn(&T) -> Result<Vec<u8>, String>,
     decode: fn(&[u8]) -> Result<T, String>,
-    unknown_fields: fn(&[u8]) -> Vec<String>,
+    unknown_field: fn(&[u8], &[&str]) -> Result<Option<String>, serde_json::Error>,
+    pub(super) removed: &'static [&'static str],
 }
 
 /// A row of a [`Table`].
@@ -52,7 +52,8 @@ impl<T: Serialize + DeserializeOwned> Table<T> {
         Self {
             prefix,
             encode: json::encode,
-            unknown_fields: json::unknown_fields::<T>,
+            unknown_field: unknown_fields::find::<T>,
+            removed: &[],
             decode: |json| serde_json::from_slice(json).map_err(|error| error.to_string()),
         }
     }
@@ -66,12 +67,27 @@ impl Table<Vec<u8>> {
             prefix: [prefix, "", ""],
             encode: |value| Ok(value.clone()),
             decode: |value| Ok(value.to_vec()),
-            unknown_fields: |_| Vec::new(),
+            unknown_field: |_, _| Ok(None),
+            removed: &[],
         }
     }
 }
 
 impl<T> Table<T> {
+    /// Lets a write erase the fields with these JSON names, at any depth of a row. List here what you remove from the type.
+    ///
+    /// A write that would erase any other field fails with [`StoreError::UnknownField`], because a newer build may need it.
+    ///
+    /// ```
+    /// # #[derive(serde::Serialize, serde::Deserialize)] struct Topic;
+    /// const TOPICS: quorate::Table<Topic> = quorate::Table::new("topics").removed_fields(&["retention"]);
+    /// ```
+    #[must_use]
+    pub const fn removed_fields(mut self, names: &'static [&'static str]) -> Self {
+        self.removed = names;
+        self
+    }
+
     pub(crate) fn stored_key(self, key: &str) -> String {
         self.prefix.concat() + key
     }
@@ -97,17 +113,17 @@ impl<T> Table<T> {
             })
     }
 
-    /// Reports the fields that are lost when the row `old` is replaced.
-    pub(super) fn dropped_fields(self, stored_key: &str, old: &quorate_state::Row) -> Option<Problem> {
-        let fields = (self.unknown_fields)(&old.value);
-        (!fields.is_empty()).then(|| {
-            Problem::new(
-                Kind::DroppedFields,
-                &self.prefix.concat(),
-                stored_key,
-                &fields.join(", "),
-            )
-        })
+    /// Fails unless the type knows all that `old` holds.
+    pub(super) fn check_fields(self, stored_key: &str, old: &quorate_state::Row) -> Result<(), StoreError> {
+        let key = || stored_key.to_owned();
+        match (self.unknown_field)(&old.value, self.removed) {
+            Ok(None) => Ok(()),
+            Ok(Some(field)) => Err(StoreError::UnknownField { key: key(), field }),
+            Err(error) => Err(StoreError::Undecodable {
+                key: key(),
+                why: error.to_string(),
+            }),
+        }
     }
 
     /// Fails with the decoder's message.

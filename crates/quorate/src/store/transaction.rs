@@ -15,10 +15,10 @@ use super::data_version::DATA_VERSION;
 use super::error::StoreError;
 use super::pending::{KeyRange, PendingState, Writes, key_after, uncommitted_row, with_writes};
 use super::read_set::ReadSet;
+use super::replaced::ReplacedRows;
 use super::table::Table;
 use super::txn::OPERATIONS_MAX;
 use crate::health::closures::ClosureRun;
-use crate::health::problem::Problem;
 
 /// The reads and writes of one run of a closure; see [`LeaderGuard::transact`](crate::LeaderGuard::transact).
 ///
@@ -43,7 +43,7 @@ pub(super) struct Changes {
     pub(super) items: Vec<PoolCommand>,
     /// A call's stored response. It is apart from `writes`, because the quota treats it differently.
     pub(super) response: Option<(Vec<u8>, Option<Arc<Row>>)>,
-    dropped_fields: Vec<Problem>,
+    replaced: ReplacedRows,
     pub(super) error: Option<StoreError>,
 }
 
@@ -203,25 +203,24 @@ impl<'a> Transaction<'a> {
     }
 
     /// Creates or replaces a row.
+    ///
+    /// The transaction fails if the old row cannot be decoded, or has a [field that the type lacks](Table::removed_fields).
     pub fn put<T>(&mut self, table: Table<T>, key: &str, value: &T) {
         if self.is_too_large() {
             return;
         }
-        let stored_key = table.stored_key(key);
-        let is_first_put = !matches!(self.changes.writes.get(stored_key.as_bytes()), Some(Some(_)));
-        if is_first_put && let Some((_, old)) = self.before.rows(&KeyRange::of(stored_key.as_bytes())).next()
-        {
-            self.changes
-                .dropped_fields
-                .extend(table.dropped_fields(&stored_key, old));
-        }
-        match table.encode(key, value) {
+        let (stored_key, changes) = (table.stored_key(key), &mut self.changes);
+        let is_first_write = !changes.writes.contains_key(stored_key.as_bytes());
+        let checked = changes
+            .replaced
+            .check_put(self.before, table, &stored_key, is_first_write);
+        match checked.and_then(|()| table.encode(key, value)) {
             Ok(value) => drop(
-                self.changes
+                changes
                     .writes
-                    .insert(table.stored_key(key).into(), Some(uncommitted_row(value))),
+                    .insert(stored_key.into(), Some(uncommitted_row(value))),
             ),
-            Err(error) => self.changes.error = Some(error),
+            Err(error) => changes.error = Some(error),
         }
     }
 
@@ -237,10 +236,20 @@ impl<'a> Transaction<'a> {
     }
 
     /// Deletes a row, if it exists.
+    ///
+    /// A transaction that also puts a row of this type may be moving the row. It fails if the deleted row has a
+    /// [field that the type lacks](Table::removed_fields).
     pub fn delete<T>(&mut self, table: Table<T>, key: &str) {
-        if !self.is_too_large() {
-            self.changes.writes.insert(table.stored_key(key).into(), None);
+        if self.is_too_large() {
+            return;
         }
+        let (stored_key, changes) = (table.stored_key(key), &mut self.changes);
+        if !changes.writes.contains_key(stored_key.as_bytes())
+            && let Err(error) = changes.replaced.check_delete(self.before, table, &stored_key)
+        {
+            changes.error = Some(error);
+        }
+        changes.writes.insert(stored_key.into(), None);
     }
 
     /// Creates or changes an item of a pool. The same content changes nothing.
@@ -292,10 +301,6 @@ impl<'a> Transaction<'a> {
         response.map_or(0, |(key, row)| {
             key.len() + row.as_ref().map_or(0, |row| row.value.len())
         })
-    }
-
-    pub(crate) fn take_dropped_fields(&mut self) -> Vec<Problem> {
-        std::mem::take(&mut self.changes.dropped_fields)
     }
 
     pub(crate) fn discard_changes(&mut self) {

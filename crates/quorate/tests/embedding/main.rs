@@ -28,6 +28,7 @@ mod table_sizes;
 mod tables;
 mod tasks;
 mod transactions;
+mod unknown_fields;
 mod upgrade;
 mod versions;
 mod views;

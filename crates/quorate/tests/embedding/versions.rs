@@ -241,26 +241,6 @@ async fn a_backup_carries_the_version() {
 }
 
 #[tokio::test]
-async fn an_update_warns_of_the_fields_that_it_drops() {
-    #[derive(Serialize, Deserialize)]
-    struct Topic {
-        size: u64,
-    }
-    let cluster = Cluster::start(1, |_, builder| builder).await;
-    let leader = cluster.guard().await;
-    for (stored, warns) in [(r#"{"size": 1}"#, false), (r#"{"size":1,"rack":"r"}"#, true)] {
-        cluster.etcd_put("/tables/topics/a", stored).await;
-        write(&leader, |tx| {
-            tx.put(Table::new("topics"), "a", &Topic { size: 2 })
-        })
-        .await
-        .unwrap();
-        let want = "/tables/topics/a drops fields that this build does not know: .rack;";
-        assert_eq!(cluster.warnings(0).contains(want), warns);
-    }
-}
-
-#[tokio::test]
 async fn a_view_and_a_watch_tell_an_undecodable_row_from_a_deletion() {
     let view =
         View::of(NUMBERS, |_, _| {}).and_undecodable(NUMBERS, |bad: &mut Option<String>, key, is_bad| {
