@@ -7,7 +7,6 @@ use std::time::Duration;
 use prost::Message;
 use quorate_host::{BoxFuture, Clock};
 use quorate_server::ProgramHooks;
-use quorate_types::MemberName;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -24,7 +23,7 @@ use crate::service::gate::Gate;
 use crate::service::handler::UserService;
 use crate::service::responses;
 use crate::store::handle::KeyStore;
-use crate::supervision::{build, candidacy, handover, stuck_closure};
+use crate::supervision::{candidacy, handover, stuck_closure};
 
 type Task = Arc<dyn Fn(LeaderGuard) -> BoxFuture<'static, Result<(), TaskError>> + Send + Sync>;
 
@@ -53,13 +52,11 @@ impl Application {
     }
 
     /// Returns the program's health, and the functions through which the server shows it.
-    pub(crate) fn health(&self, version: &str, requires_client_auth: bool) -> (Arc<Health>, ProgramHooks) {
+    pub(crate) fn health(&self, requires_client_auth: bool) -> (Arc<Health>, ProgramHooks) {
         let health = Arc::new(Health::new(State {
-            build: build::identify(version),
             supported_version: self.data_version,
             requires_client_auth,
             has_program: self.data_version > 0 || self.uses_tables(),
-            is_recording_build: !self.views.is_empty(),
             ..State::default()
         }));
         let (measured, reported) = (Arc::clone(&health), Arc::clone(&health));
@@ -75,7 +72,7 @@ impl Application {
         (health, hooks)
     }
 
-    fn supervise(&self, store: &KeyStore, member: MemberName, program: &Handle) {
+    fn supervise(&self, store: &KeyStore, program: &Handle) {
         let (health, stopped) = (Arc::clone(&store.health), || store.stopped.clone());
         store.replica.set_program_warnings(Box::new(move |image| {
             let problems = health.state.borrow().public_problems(image);
@@ -85,15 +82,6 @@ impl Application {
         tokio::spawn(stopped().run_until_cancelled_owned(candidacy::publish(store.clone())));
         tokio::spawn(stopped().run_until_cancelled_owned(stuck_closure::detect(Arc::clone(&store.health))));
         tokio::spawn(stopped().run_until_cancelled_owned(Arc::clone(&store.health.queue).expire_offers()));
-        // The record also tells a restore that there are tables, while all of them are empty or raw.
-        let records_at_once = !self.views.is_empty() || !self.commands.is_empty();
-        let recorded = store.clone();
-        tokio::spawn(stopped().run_until_cancelled_owned(async move {
-            if !records_at_once {
-                recorded.health.used_raw_table.cancelled().await;
-            }
-            build::record(recorded, member).await;
-        }));
         if !self.metrics.is_empty() {
             let sample = metrics::sample(Arc::clone(&store.health), self.metrics.clone());
             program.spawn(stopped().run_until_cancelled_owned(sample));
@@ -104,7 +92,6 @@ impl Application {
     pub(crate) fn start(
         self,
         store: KeyStore,
-        member: MemberName,
         authorizer: Arc<EtcdAuthorizer>,
         clock: Arc<dyn Clock>,
         program: &Handle,
@@ -118,7 +105,7 @@ impl Application {
             transaction_budget: self.transaction_budget,
             runtime: Handle::current(),
         };
-        self.supervise(&store, member, program);
+        self.supervise(&store, program);
         if self.has_leader_code() {
             tokio::spawn(leader_task::detect_stalls(context.clone(), program.clone()));
         }

@@ -136,8 +136,8 @@ impl Builder {
         self
     }
 
-    /// Checks that this build can decode the rows of `table`, as a view of it does. If another member decodes a row
-    /// that this replica cannot, this replica runs no leader code.
+    /// Checks that this build can decode the rows of `table`, as a view of it does. While this replica has a row
+    /// that it cannot decode, it runs no leader code.
     pub fn check_table<T: 'static>(self, table: Table<T>) -> Self {
         self.view(&View::of(table, |_: &mut TableCheck, _| {}))
     }

@@ -141,7 +141,6 @@ impl LeaderGuard {
             tx.discard_changes();
         }
         let (ids_requested, proposal) = (tx.ids_requested(), Proposal::new(tx));
-        health.note_keys(proposal.iter().flat_map(|proposal| proposal.writes.keys()));
         if let Err(StoreError::UnknownField { key, field }) = &proposal {
             health.record(Problem::new(Kind::UnknownField, &run.origin.method, key, field));
         }

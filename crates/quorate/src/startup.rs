@@ -261,7 +261,7 @@ impl StartOptions {
         let stats_store = Arc::clone(&store);
         let is_login_required = is_closed || self.requirements.needs_login();
         let requires_client_auth = is_closed || self.tls.requires_client_certificates();
-        let (health, hooks) = self.application.health(&self.version, requires_client_auth);
+        let (health, hooks) = self.application.health(requires_client_auth);
         let exposes_tables = is_exposed && self.application.uses_tables() && !requires_client_auth;
         let requests = Arc::new(RequestLog::new(self.request_log));
         let mut environment = Environment {
@@ -341,7 +341,6 @@ impl StartOptions {
             };
             let (started, routes) = self.application.start(
                 store,
-                own_config.name.clone(),
                 Arc::new(authorizer.for_program()),
                 self.clock,
                 &program,

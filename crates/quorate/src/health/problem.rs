@@ -99,8 +99,9 @@ impl fmt::Display for Problem {
             ),
             Kind::UndecodableRow => write!(
                 f,
-                "this replica runs no leader code, because it cannot decode the row {key}: {cause}; upgrade it or \
-                 start that member, or give up all such rows with `etcdctl put {SKIP_UNDECODABLE} now`"
+                "this replica cannot decode the row {key}, so the code that depends on it has stopped: {cause}; \
+                 install the build that wrote it, correct it, remove it with {delete}, or skip all such rows with \
+                 `etcdctl put {SKIP_UNDECODABLE} now`"
             ),
             Kind::SkippedRow => write!(
                 f,

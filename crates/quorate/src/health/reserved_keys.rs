@@ -8,26 +8,15 @@ use quorate_state::Row;
 
 pub(crate) use quorate_server::tables::{DATA_VERSION, data_version};
 
-/// Followed by a member's name: the build with which it last started.
-pub(crate) const BUILDS: &str = "/quorate/builds/";
 /// An operator writes any value to give up the undecodable rows that are older than that write.
 pub(crate) const SKIP_UNDECODABLE: &str = "/quorate/skip-undecodable-rows";
-/// Only a program that embeds a replica writes keys with these prefixes.
-pub(crate) const PROGRAM_PREFIXES: [&str; 5] = [
-    quorate_server::tables::PREFIX,
-    "/quorate/commands/",
-    "/quorate/responses/",
-    BUILDS,
-    DATA_VERSION,
-];
 
-pub(crate) fn reveals_program(key: &[u8]) -> bool {
-    PROGRAM_PREFIXES
-        .iter()
-        .any(|prefix| key.starts_with(prefix.as_bytes()))
+/// Views and watches skip the undecodable rows that were written up to this revision.
+pub(crate) fn skips_up_to(image: &StateImage) -> u64 {
+    get(image, SKIP_UNDECODABLE.as_bytes()).map_or(0, |row| row.mod_revision.0)
 }
 
-pub(crate) fn get(image: &StateImage, key: &str) -> Option<Arc<Row>> {
-    let key = Included(key.as_bytes());
+pub(crate) fn get(image: &StateImage, key: &[u8]) -> Option<Arc<Row>> {
+    let key = Included(key);
     image.kv_rows((key, key)).next().map(|(_, row)| Arc::clone(row))
 }

@@ -9,7 +9,6 @@ use quorate_machine::StateImage;
 use quorate_types::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::closures::Closures;
 use super::problem::{Kind, Problem};
@@ -31,29 +30,20 @@ pub(crate) struct Health {
     pub(crate) queue: Arc<Queue>,
     pub(crate) methods: Methods,
     pub(crate) closures: Closures,
-    /// Cancelled when the program first writes or watches keys by which a restore would not recognize it.
-    pub(crate) used_raw_table: CancellationToken,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
-    pub(crate) build: String,
     pub(crate) supported_version: u32,
     pub(crate) requires_client_auth: bool,
     /// False for a plain replica, which has nothing to report.
     pub(crate) has_program: bool,
-    /// Writes wait for this, so that a replica that finds a row also finds the build that wrote it.
-    pub(crate) is_recording_build: bool,
     pub(crate) views: Vec<ViewHealth>,
     pub(crate) tasks: BTreeMap<u64, TaskHealth>,
     /// The last term in which a task kept failing here, or 0.
     pub(crate) failed_term: u64,
     pub(crate) stalled_runtimes: usize,
     pub(crate) stuck_closure: Option<StuckClosure>,
-    /// Undecodable rows up to this revision do not keep leader code from running.
-    pub(crate) skips_up_to: u64,
-    /// Says which member may be able to decode the later ones.
-    pub(crate) awaited_member: Option<String>,
     /// The term in which this replica can neither run leader code nor hand over.
     pub(crate) stuck: Option<Term>,
     pub(crate) failures: BTreeMap<(Kind, String), Failures>,
@@ -107,17 +97,6 @@ impl Health {
             queue: Arc::default(),
             methods: Methods::default(),
             closures: Closures::default(),
-            used_raw_table: CancellationToken::new(),
-        }
-    }
-
-    /// Notes keys, or prefixes of keys, that the program writes or watches.
-    pub(crate) fn note_keys(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) {
-        if !keys
-            .into_iter()
-            .all(|key| reserved_keys::reveals_program(key.as_ref()))
-        {
-            self.used_raw_table.cancel();
         }
     }
 
@@ -150,24 +129,6 @@ impl Health {
             change(state);
             false
         });
-    }
-
-    /// Waits until every view has reached `revision`, or one cannot be built.
-    pub(crate) async fn views_reached(&self, revision: u64) {
-        let views: Vec<_> = self
-            .state
-            .borrow()
-            .views
-            .iter()
-            .map(|view| view.reached.clone())
-            .collect();
-        for mut view in views {
-            tokio::select! {
-                biased;
-                _ = view.wait_for(|reached| *reached >= revision) => {}
-                _ = self.view_failure() => return,
-            }
-        }
     }
 
     /// Waits until a view cannot be built, and returns the cause.
@@ -211,7 +172,7 @@ impl State {
         self.version_problem(image)
             .or_else(|| self.views.iter().find_map(|view| view.failure.clone()))
             .or_else(|| {
-                self.row_problems()
+                self.row_problems(image)
                     .find(|problem| problem.kind == Kind::UndecodableRow)
             })
     }
@@ -242,22 +203,15 @@ impl State {
     }
 
     /// The newest undecodable row of each table.
-    fn row_problems(&self) -> impl Iterator<Item = Problem> {
-        self.undecodable().filter_map(|(table, rows)| {
+    fn row_problems(&self, image: &StateImage) -> impl Iterator<Item = Problem> {
+        self.undecodable().filter_map(move |(table, rows)| {
             let ((revision, key), why) = rows.last_key_value()?;
-            if *revision <= self.skips_up_to {
-                return Some(Problem::new(Kind::SkippedRow, table, key, why));
-            }
-            let awaited = self
-                .awaited_member
-                .as_deref()
-                .unwrap_or("another member may be able to");
-            Some(Problem::new(
-                Kind::UndecodableRow,
-                table,
-                key,
-                &format!("{awaited} ({why})"),
-            ))
+            let kind = if *revision <= reserved_keys::skips_up_to(image) {
+                Kind::SkippedRow
+            } else {
+                Kind::UndecodableRow
+            };
+            Some(Problem::new(kind, table, key, why))
         })
     }
 
@@ -268,7 +222,7 @@ impl State {
         version
             .into_iter()
             .chain(views)
-            .chain(self.row_problems())
+            .chain(self.row_problems(image))
             .chain(self.impairments())
             .collect()
     }

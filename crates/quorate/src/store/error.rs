@@ -58,8 +58,10 @@ pub enum StoreError {
         /// The field's path in the row, such as `.limits.bytes`.
         field: String,
     },
-    /// The changes that a watch needs are no longer kept.
-    #[error("the changes were compacted; read the table again, and watch from there")]
+    /// The changes that a watch needs are no longer kept, or have an undecodable value that has been replaced since.
+    #[error(
+        "the changes were compacted, or had an undecodable value; read the table again, and watch from there"
+    )]
     Compacted,
     /// A closure ran for longer than its [budget](crate::Builder::transaction_budget). Clients do not resend the call.
     #[error("a transaction of {method} exceeded its budget of {budget:?}, and wrote nothing")]

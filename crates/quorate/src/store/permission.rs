@@ -53,7 +53,7 @@ impl KeyStore {
         };
         match problem {
             Some(problem) if is_final => Err(StoreError::Unavailable(problem.to_string())),
-            problem => Ok(problem.is_none() && !state.is_recording_build),
+            problem => Ok(problem.is_none()),
         }
     }
 }

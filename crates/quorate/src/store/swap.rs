@@ -50,7 +50,7 @@ impl Swap {
 }
 
 /// The command that applies all of `swaps`, or none.
-pub(crate) fn swap_command(swaps: Vec<Swap>) -> Command {
+pub(super) fn swap_command(swaps: Vec<Swap>) -> Command {
     let mut txn = KvTxn::default();
     for swap in swaps {
         txn.compares.push(KvCompare {

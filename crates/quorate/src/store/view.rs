@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, RwLockReadGuard, watch};
 use tokio::time::timeout;
 
+use super::error::StoreError;
 use super::handle::KeyStore;
 use super::table::Table;
 use super::view_updater::{Published, Source, Updater};
@@ -82,7 +83,7 @@ impl<S: Default + Send + Sync + 'static> View<S> {
     }
 
     /// Calls `mark` with a row's key and `true` when the row cannot be decoded, also in a rebuild, and with `false`
-    /// once it is corrected or deleted. The view can thus tell such a row from an absent one.
+    /// once it is corrected or deleted. The view can thus tell a row that an operator has skipped from an absent one.
     #[must_use]
     pub fn and_undecodable<T: 'static>(
         mut self,
@@ -113,11 +114,25 @@ impl<S: Default + Send + Sync + 'static> View<S> {
     /// Calls `read` with the state, once it has every write that this replica had applied before the call. So the
     /// view is never older than an earlier read, watch event or commit on this replica.
     ///
+    /// It waits while one of the view's rows cannot be decoded, and the replica's status names that row.
+    /// [`Self::try_read`] fails instead.
+    ///
     /// # Panics
     ///
     /// If the view is not passed to [`Builder::view`](crate::Builder::view) within five seconds.
     pub async fn read<R>(&self, read: impl FnOnce(&S) -> R) -> R {
-        read(&*self.current().await)
+        let mut watch = self.watch();
+        loop {
+            if let Ok(state) = self.current().await {
+                return read(&state);
+            }
+            watch.changed().await;
+        }
+    }
+
+    /// Like [`Self::read`], but fails with [`StoreError::Undecodable`] while one of the view's rows cannot be decoded.
+    pub async fn try_read<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, StoreError> {
+        Ok(read(&*self.current().await?))
     }
 
     /// Calls `check` as [`Self::read`] does, now and after changes of the view, until it returns a value.
@@ -137,7 +152,7 @@ impl<S: Default + Send + Sync + 'static> View<S> {
         ViewWatch(self.published.changed.subscribe())
     }
 
-    async fn current(&self) -> RwLockReadGuard<'_, S> {
+    async fn current(&self) -> Result<RwLockReadGuard<'_, S>, StoreError> {
         if matches!(*self.owner.borrow(), Owner::Unregistered) {
             let mut owner = self.owner.subscribe();
             let registered = owner.wait_for(|owner| !matches!(owner, Owner::Unregistered));
@@ -154,7 +169,8 @@ impl<S: Default + Send + Sync + 'static> View<S> {
         let mut watch = self.watch();
         loop {
             if let Ok(state) = RwLockReadGuard::try_map(self.published.state.read().await, Option::as_ref) {
-                return state;
+                let missing_row = self.published.missing_row.lock().clone();
+                return missing_row.map_or(Ok(state), Err);
             }
             watch.changed().await;
         }

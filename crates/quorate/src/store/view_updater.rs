@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_state::{ChangeSet, Row};
 use tokio::sync::{RwLock, watch};
 
@@ -13,6 +14,7 @@ use super::error::StoreError;
 use super::handle::KeyStore;
 use super::snapshot::Snapshot;
 use crate::health::problem::{Kind, Problem, panic_message};
+use crate::health::reserved_keys::{SKIP_UNDECODABLE, skips_up_to};
 use crate::health::state::{UndecodableRows, ViewHealth};
 
 const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(1);
@@ -30,6 +32,8 @@ pub(super) struct Source<S> {
 #[derive(Default)]
 pub(super) struct Published<S> {
     pub(super) state: RwLock<Option<S>>,
+    /// Set while the state lacks a row that no operator has skipped. It changes only under the state's write lock.
+    pub(super) missing_row: Mutex<Option<StoreError>>,
     pub(super) changed: watch::Sender<()>,
 }
 
@@ -101,6 +105,7 @@ impl<S: Default + Send + Sync> Updater<S> {
             let view = &mut health.views[self.index];
             (view.undecodable, view.failure) = (undecodable, None);
         });
+        self.publish_missing_row();
         *locked = Some(state);
         self.reached.send_replace(snapshot.revision());
         self.published.changed.send_replace(());
@@ -130,7 +135,11 @@ impl<S: Default + Send + Sync> Updater<S> {
         let mut locked = self.published.state.write().await;
         // Taken out, so that a panic leaves no half-changed state for readers.
         let mut state = locked.take().expect("the view is built");
-        let mut has_changed = false;
+        let is_skip = set
+            .changes
+            .iter()
+            .any(|change| change.key[..] == *SKIP_UNDECODABLE.as_bytes());
+        let (mut has_changed, mut affects_missing_row) = (is_skip, is_skip);
         for (table, source) in self.sources.iter().enumerate() {
             for change in &set.changes[..] {
                 let Some(within) = change.key.strip_prefix(source.prefix.as_bytes()) else {
@@ -138,9 +147,12 @@ impl<S: Default + Send + Sync> Updater<S> {
                 };
                 let (old, new) = (change.before.as_deref(), change.after.as_deref());
                 let why = Self::guarded(&change.key, || (source.apply)(&mut state, within, old, new))?;
-                self.track_undecodable(table, &change.key, old, new.zip(why));
+                affects_missing_row |= self.track_undecodable(table, &change.key, old, new.zip(why));
                 has_changed = true;
             }
+        }
+        if affects_missing_row {
+            self.publish_missing_row();
         }
         *locked = Some(state);
         if has_changed {
@@ -149,17 +161,38 @@ impl<S: Default + Send + Sync> Updater<S> {
         Ok(())
     }
 
-    fn track_undecodable(&self, table: usize, key: &[u8], old: Option<&Row>, new: Option<(&Row, String)>) {
+    fn publish_missing_row(&self) {
+        let skipped = self.store.read_local().map_or(0, |now| skips_up_to(&now.0));
+        let health = self.store.health.state.borrow();
+        let tables = health.views[self.index].undecodable.iter();
+        let newest = tables.filter_map(|(_, rows)| rows.last_key_value()).max();
+        *self.published.missing_row.lock() =
+            newest
+                .filter(|((revision, _), _)| *revision > skipped)
+                .map(|((_, key), why)| StoreError::Undecodable {
+                    key: key.clone(),
+                    why: why.clone(),
+                });
+    }
+
+    /// Returns whether the undecodable rows have changed.
+    fn track_undecodable(
+        &self,
+        table: usize,
+        key: &[u8],
+        old: Option<&Row>,
+        new: Option<(&Row, String)>,
+    ) -> bool {
         let health = &self.store.health.state;
         if new.is_none() && health.borrow().views[self.index].undecodable[table].1.is_empty() {
-            return;
+            return false;
         }
         health.send_if_modified(|state| {
             let rows = &mut state.views[self.index].undecodable[table].1;
             let has_changed = old.and_then(|row| rows.remove(&row_id(key, row))).is_some() || new.is_some();
             rows.extend(new.map(|(row, why)| (row_id(key, row), why)));
             has_changed
-        });
+        })
     }
 
     fn guarded<R>(key: &[u8], user_code: impl FnOnce() -> R) -> Result<R, Problem> {

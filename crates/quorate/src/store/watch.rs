@@ -14,6 +14,7 @@ use super::quiet_tables::{QuietSpan, QuietTable};
 use super::snapshot::Snapshot;
 use super::table::{Row, Table};
 use crate::health::problem::{Kind, Problem};
+use crate::health::reserved_keys::{self, skips_up_to};
 use crate::yielding::yield_before_error;
 
 const PAGE_REVISIONS: usize = 256;
@@ -21,7 +22,7 @@ const PAGE_REVISIONS: usize = 256;
 const FUTURE_REVISIONS_MAX: u64 = 1_000_000;
 const READ_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A change of one row. A value that does not have the table's type is `None` here.
+/// A change of one row. A value that cannot be decoded is `None` here, but takes effect only if an operator skips it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RowChange<T> {
@@ -59,7 +60,6 @@ impl KeyStore {
     /// revision is over a million ahead of the cluster's, as one from before a restore can be.
     #[must_use]
     pub fn watch<T>(&self, table: Table<T>, revision: u64) -> TableWatch<T> {
-        self.health.note_keys([table.stored_key("")]);
         // Revision 1 is the empty store.
         TableWatch {
             store: self.clone(),
@@ -101,6 +101,9 @@ impl<T> TableWatch<T> {
     }
 
     /// Waits for the changes of one or more whole transactions. Cancel-safe.
+    ///
+    /// At a row that it cannot decode, it fails with [`StoreError::Undecodable`], and stays before that transaction.
+    /// Once the row is corrected or deleted, it fails with [`StoreError::Compacted`]: read the table again.
     pub async fn next(&mut self) -> Result<Vec<RowChange<T>>, StoreError> {
         yield_before_error(pin!(self.next_unless_cut_off())).await
     }
@@ -161,17 +164,15 @@ impl<T> TableWatch<T> {
         loop {
             self.skip_quiet_span().await;
             let page = self.store.changes_after(self.revision).await?;
-            let changes: Vec<_> = page.iter().flat_map(|set| self.changes_in(set)).collect();
-            let revision = page.last().map_or(self.revision, |set| set.revision.0);
-            // The caller may take this for a deletion. Its writes are held only once a view has met the row.
-            if changes
-                .iter()
-                .any(|change| change.new.is_none() && !change.is_deletion)
-            {
-                let reached = self.store.health.views_reached(revision);
-                self.store.stopped.run_until_cancelled(reached).await;
+            let mut changes = Vec::new();
+            for set in page {
+                match self.changes_in(&set) {
+                    Ok(decoded) => changes.extend(decoded),
+                    Err(error) if changes.is_empty() => return Err(error),
+                    Err(_) => break,
+                }
+                self.revision = set.revision.0;
             }
-            self.revision = revision;
             if !changes.is_empty() {
                 return Ok(changes);
             }
@@ -185,26 +186,47 @@ impl<T> TableWatch<T> {
             .max(self.quiet_span.as_ref().map_or(0, |span| span.end()))
     }
 
-    fn changes_in(&self, set: &ChangeSet) -> impl Iterator<Item = RowChange<T>> {
-        set.changes.iter().filter_map(|stored| {
-            let key = self.table.key_in(&stored.key)?;
-            let (change, why) =
-                decode_change(self.table, key, stored.before.as_deref(), stored.after.as_deref());
-            if let Some(why) = why {
-                let (table, key) = (self.table.stored_key(""), String::from_utf8_lossy(&stored.key));
-                let health = &self.store.health;
-                // A view reports the row itself, and only until it is corrected.
-                let has_view = health
-                    .state
-                    .borrow()
-                    .undecodable()
-                    .any(|(prefix, _)| *prefix == table);
-                if !has_view {
-                    health.record(Problem::new(Kind::SkippedRow, &table, &key, &why));
-                }
+    fn changes_in(&self, set: &ChangeSet) -> Result<Vec<RowChange<T>>, StoreError> {
+        let mut changes = Vec::new();
+        for stored in &set.changes[..] {
+            let Some(key) = self.table.key_in(&stored.key) else {
+                continue;
+            };
+            let (old, new) = (stored.before.as_deref(), stored.after.as_deref());
+            let (change, why) = decode_change(self.table, key, old, new);
+            let has_old = change.as_ref().is_some_and(|change| change.old.is_some());
+            if let Some(row) = new.filter(|_| why.is_some()).or(old.filter(|_| !has_old)) {
+                self.require_skip(&stored.key, key, row.mod_revision)?;
             }
-            change
-        })
+            changes.extend(change);
+        }
+        Ok(changes)
+    }
+
+    /// Fails unless an operator has skipped the undecodable value that the row had at `revision`.
+    fn require_skip(&self, stored_key: &[u8], key: &[u8], revision: Revision) -> Result<(), StoreError> {
+        let image = self.store.read_local()?.0;
+        if revision.0 <= skips_up_to(&image) {
+            return Ok(());
+        }
+        let current = reserved_keys::get(&image, stored_key);
+        let Some(why) = current.and_then(|row| self.table.try_decode(key, &row).err()) else {
+            // The history cannot be repaired, but the table has been.
+            return Err(StoreError::Compacted);
+        };
+        let (table, key) = (self.table.stored_key(""), String::from_utf8_lossy(stored_key));
+        let health = &self.store.health;
+        // A view reports the row itself, and only until it is corrected.
+        let has_view = health
+            .state
+            .borrow()
+            .undecodable()
+            .any(|(prefix, _)| *prefix == table);
+        if !has_view {
+            health.record(Problem::new(Kind::UndecodableRow, &table, &key, &why));
+        }
+        let key = key.into_owned();
+        Err(StoreError::Undecodable { key, why })
     }
 }
 

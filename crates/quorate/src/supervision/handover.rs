@@ -8,7 +8,6 @@ use quorate_replica::Fitness;
 use quorate_types::{Member, NodeId, Term};
 use tokio::time::{Instant, sleep};
 
-use super::undecodable::OtherBuilds;
 use crate::health::problem::{Kind, Problem};
 use crate::health::report::Report;
 use crate::health::state::FAILURE_LOG_INTERVAL;
@@ -35,9 +34,7 @@ struct Search {
 
 #[derive(Default)]
 struct Supervisor {
-    other_builds: OtherBuilds,
     search: Option<Search>,
-    has_unreviewed_rows: bool,
     logged: Vec<(Problem, Instant)>,
 }
 
@@ -55,7 +52,7 @@ pub(crate) async fn supervise(store: KeyStore) {
             .state
             .send_if_modified(|state| std::mem::replace(&mut state.stuck, stuck) != state.stuck);
         sleep(SEARCH_INTERVAL).await;
-        if !is_searching && !supervisor.has_unreviewed_rows {
+        if !is_searching {
             tokio::select! {
                 biased;
                 Ok(()) = states.changed() => {}
@@ -84,20 +81,13 @@ impl Supervisor {
 
     /// Returns the term if this replica leads, must run no leader code, and has no successor.
     async fn check(&mut self, store: &KeyStore) -> Result<Option<Term>, StoreError> {
-        self.other_builds.review(store).await?;
         let image = store.read_local()?.0;
         let (obstacle, impairment, conditions) = {
             let state = store.health.state.borrow();
-            // A row that has just arrived may be a mere typo. Leader code waits for the next review.
-            let is_reviewed =
-                |problem: &Problem| problem.kind != Kind::UndecodableRow || state.awaited_member.is_some();
-            let (conditions, unreviewed): (Vec<_>, Vec<_>) =
-                state.conditions(&image).into_iter().partition(is_reviewed);
-            self.has_unreviewed_rows = !unreviewed.is_empty();
             (
-                state.obstacle(&image).filter(is_reviewed),
+                state.obstacle(&image),
                 state.impairments().next(),
-                conditions,
+                state.conditions(&image),
             )
         };
         self.log_new(conditions);
@@ -120,8 +110,7 @@ impl Supervisor {
         let peers = store.ask_peers(|_, is_voter| is_voter).await?;
         let fitness = |node| store.replica.successor_fitness(node);
         if let Some(member) = successor(search, &store.own_report()?, &peers, fitness) {
-            // The awaited member may have caught up just now, and be unable to decode the row too.
-            self.other_builds.review(store).await?;
+            // The cause may have been repaired meanwhile.
             if must_stop && store.own_report()?.can_lead {
                 return Ok(None);
             }

@@ -2,11 +2,7 @@
 //!
 //! - `handover` transfers leadership, but only to a replica that can do better.
 //! - `candidacy` keeps a leader priority from undoing that.
-//! - `undecodable` decides whether rows that this build cannot decode may be skipped.
-//! - `build` records which build each member runs.
 
-pub(crate) mod build;
 pub(crate) mod candidacy;
 pub(crate) mod handover;
 pub(crate) mod stuck_closure;
-mod undecodable;

@@ -99,9 +99,9 @@ async fn a_handler_knows_its_caller_and_the_status_hides_rows_while_authenticati
     write(&leader, |tx| tx.put(Table::new("numbers"), "secret", &secret))
         .await
         .unwrap();
-    let shown = cluster.warning(0, "is skipped").await + &cluster.http_get(0, "/metrics").await;
+    let shown = cluster.warning(0, "cannot decode the row").await + &cluster.http_get(0, "/metrics").await;
     assert!(
-        shown.contains("skipped_row") && !shown.contains("secret"),
+        shown.contains("undecodable_row") && !shown.contains("secret"),
         "{shown}"
     );
 }

@@ -148,16 +148,6 @@ async fn metric(cluster: &Cluster, number: usize, name: &str) -> Option<u64> {
 async fn the_limit_holds_for_concurrent_calls_and_the_next_leader_and_is_reported() {
     let cluster = Cluster::start(3, |_, builder| configure(builder).http("127.0.0.1:0")).await;
     let (leader, handle) = (cluster.leader().await, cluster.at(0).handle().with_timeout(LONG));
-    // Each replica records its build.
-    let builds = || {
-        handle
-            .store()
-            .read_local()
-            .unwrap()
-            .range(Table::raw("/quorate/builds/"), ..)
-            .count()
-    };
-    WAIT.until("three builds", async || builds() == 3).await;
     let others = WAIT
         .until("the metric", async || {
             metric(&cluster, 0, "quorate_kv_bytes").await

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use quorate::{Table, Transaction};
+use quorate::{StoreError, Table, Transaction};
 
 use crate::cluster::{Cluster, NUMBERS, soon};
 use crate::transactions::{increment, single_threaded};
@@ -42,23 +42,32 @@ async fn ids_commit_in_order_while_commits_are_held_up() {
     const EVENTS: Table<()> = Table::new("events");
     let cluster = Cluster::start(1, |_, builder| builder.check_table(NUMBERS)).await;
     let leader = cluster.guard().await;
-    for round in 0..10 {
-        // Commits wait until the replica has reviewed this row.
-        cluster
-            .etcd_put(&format!("/tables/numbers/{round}"), "typo")
-            .await;
-        let appends = (0..50).map(|delay| {
+    let mut committed = 0;
+    for _ in 0..10 {
+        // Commits wait while the replica seeks a successor that can decode this row.
+        cluster.etcd_put("/tables/numbers/a", "typo").await;
+        let appends = Vec::from_iter((0..50).map(|delay| {
             let leader = leader.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(delay)).await;
                 let append = leader.transact(|tx| tx.insert(EVENTS, &format!("{:020}", tx.id()?), &()));
-                append.await.unwrap();
+                append.await
             })
-        });
-        soon(join_all(appends)).await.into_iter().for_each(Result::unwrap);
+        }));
+        tokio::time::sleep(Duration::from_millis(25)).await;
+        cluster.etcd_put_number("a", 1).await;
+        for result in soon(join_all(appends)).await {
+            match result.unwrap() {
+                Ok(()) => committed += 1,
+                // On a busy machine, the search can end before the repair.
+                Err(StoreError::Unavailable(why)) if why.contains("cannot decode the row") => {}
+                Err(error) => panic!("{error}"),
+            }
+        }
     }
     let snapshot = leader.store().read().await.unwrap();
     let revisions = Vec::from_iter(snapshot.range(EVENTS, ..).map(|row| row.unwrap().revision));
-    assert_eq!(revisions.len(), 500);
+    assert!(committed >= 50, "{committed}");
+    assert_eq!(revisions.len(), committed);
     assert!(revisions.is_sorted(), "{revisions:?}");
 }

@@ -134,6 +134,7 @@ async fn calls_and_own_metrics_are_exported_and_the_service_is_in_reflection() {
     })
     .await;
     cluster.etcd_put("/tables/numbers/typo", "x").await;
+    cluster.etcd_put("/quorate/skip-undecodable-rows", "now").await;
     cluster.call("typo").await.unwrap_err();
     cluster
         .warning(

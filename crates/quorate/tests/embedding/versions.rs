@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Builder, Table, View};
+use futures_util::FutureExt;
+use quorate::{Builder, StoreError, Table, View};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tonic::Response;
@@ -37,7 +38,6 @@ fn program<T: Serialize + DeserializeOwned + Send + 'static>(
     });
     let service = echo::service(move |_, _| async move { Ok(Response::new(name.to_owned())) });
     builder
-        .version(name)
         .view(&view)
         .leader_service(service)
         // The same decision from a watch.
@@ -66,21 +66,12 @@ async fn half_upgraded() -> Cluster {
     })
     .await;
     cluster.transfer_to(0).await;
-    create_topic(&cluster, r#""Delete""#).await;
+    let rows = [
+        ("/tables/numbers/partition", Some("1")),
+        ("/tables/topics/a", Some(r#""Delete""#)),
+    ];
+    cluster.etcd_write(&rows).await;
     cluster
-}
-
-/// Writes the topic with its partition, once replica 2 has recorded its build.
-async fn create_topic(cluster: &Cluster, topic: &str) {
-    let store = cluster.at(2).store();
-    let record = async || store.get(Table::raw("/quorate/builds/"), "r2").await.unwrap();
-    WAIT.until("the record of the build", record).await;
-    cluster
-        .etcd_write(&[
-            ("/tables/numbers/partition", Some("1")),
-            ("/tables/topics/a", Some(topic)),
-        ])
-        .await;
 }
 
 async fn has_partition(cluster: &Cluster) -> bool {
@@ -96,31 +87,23 @@ async fn has_partition(cluster: &Cluster) -> bool {
 #[tokio::test]
 async fn an_old_build_leaves_a_new_variant_to_the_new_build_and_waits_for_it_until_an_override() {
     let mut cluster = half_upgraded().await;
-    cluster.etcd_put("/tables/topics/typo", "{").await;
     cluster.etcd_put("/tables/topics/a", r#""Compact""#).await;
     assert_eq!(cluster.call("").await.unwrap(), "new");
     cluster.offer_leadership(1).await;
     assert_eq!(cluster.call("").await.unwrap(), "new");
 
-    // The second time, the old replicas have restarted, and know only the new one's record.
-    for restarts in [0, 2] {
-        cluster.running[2] = None;
-        cluster.warning(0, "cannot be reached").await;
-        for number in 0..restarts {
-            cluster.restart_with(number, |builder| builder).await;
-        }
-        cluster.leader().await;
-        let error = cluster.call("").await.unwrap_err();
-        assert!(
-            error.message().contains("row /tables/topics/a: the member r2"),
-            "{error}"
-        );
-        cluster.assert_no_transfer(Duration::from_secs(1)).await;
-        cluster.restart_with(2, |builder| builder).await;
-        WAIT.until("replica 2 leads", async || cluster.leads(2)).await;
-        assert_eq!(cluster.call("").await.unwrap(), "new");
-        assert!(has_partition(&cluster).await);
-    }
+    cluster.stop(2).await;
+    cluster.restart_with(1, |builder| builder).await;
+    let error = cluster.call("").await.unwrap_err();
+    assert!(
+        error.message().contains("cannot decode the row /tables/topics/a"),
+        "{error}"
+    );
+    cluster.assert_no_transfer(Duration::from_secs(1)).await;
+    cluster.restart_with(2, |builder| builder).await;
+    WAIT.until("replica 2 leads", async || cluster.leads(2)).await;
+    assert_eq!(cluster.call("").await.unwrap(), "new");
+    assert!(has_partition(&cluster).await);
 
     cluster.stop(2).await;
     cluster
@@ -142,21 +125,17 @@ async fn an_old_build_leaves_a_new_variant_to_the_new_build_and_waits_for_it_unt
 }
 
 #[tokio::test]
-async fn a_typo_stops_nothing_while_members_are_absent() {
-    for absent in [1, 2] {
-        let mut cluster = half_upgraded().await;
-        if absent == 1 {
-            cluster.stop(absent).await;
-        }
-        cluster.etcd_put("/tables/topics/typo", "{").await;
-        cluster.warning(0, "/tables/topics/typo is skipped").await;
-        cluster.stop(absent).await;
-        cluster.assert_no_transfer(Duration::from_secs(1)).await;
-        cluster.call("").await.unwrap();
-        cluster.etcd_put("/tables/topics/typo", "\"Delete\"").await;
-        WAIT.until("the warning ends", async || !cluster.warnings(0).contains("typo"))
-            .await;
-    }
+async fn a_row_that_no_build_decodes_stops_leader_code_until_it_is_repaired() {
+    let cluster = Cluster::start(1, |_, builder| program::<Old>(builder, "old")).await;
+    cluster.etcd_put("/tables/topics/typo", "{").await;
+    let error = cluster.call("").await.unwrap_err();
+    assert!(
+        error.message().contains("`etcdctl del ") && error.message().contains("/tables/topics/typo"),
+        "{error}"
+    );
+    cluster.etcd_write(&[("/tables/topics/typo", None)]).await;
+    assert_eq!(cluster.call("").await.unwrap(), "old");
+    assert!(!cluster.warnings(0).contains("cannot decode"));
 }
 
 #[tokio::test]
@@ -240,81 +219,73 @@ async fn a_backup_carries_the_version() {
         .await;
 }
 
+fn assert_names_row<T: std::fmt::Debug>(result: Result<T, StoreError>, want: &str) {
+    assert!(
+        matches!(&result, Err(StoreError::Undecodable { key, .. }) if key == want),
+        "{result:?}"
+    );
+}
+
 #[tokio::test]
-async fn a_view_and_a_watch_tell_an_undecodable_row_from_a_deletion() {
+async fn a_watch_stops_before_an_undecodable_row_and_starts_again_after_its_repair() {
+    let cluster = Cluster::start(1, |_, builder| builder).await;
+    let (store, bad) = (cluster.at(0).store(), "/tables/numbers/bad");
+    let mut watch = store.watch(NUMBERS, 0);
+    let before = cluster.etcd_put_number("a", 1).await;
+    let rows = [("/tables/numbers/b", Some("1")), (bad, Some("true"))];
+    let mut later = store.watch(NUMBERS, cluster.etcd_write(&rows).await);
+    assert_eq!(soon(watch.next()).await.unwrap().len(), 1);
+    for _ in 0..2 {
+        assert_names_row(soon(watch.next()).await, bad);
+        assert_eq!(watch.revision(), before);
+    }
+    cluster
+        .warning(0, "cannot decode the row /tables/numbers/bad")
+        .await;
+
+    let repaired = cluster.etcd_write(&[(bad, None)]).await;
+    assert_eq!(soon(watch.next()).await, Err(StoreError::Compacted));
+    assert_eq!(soon(later.next()).await, Err(StoreError::Compacted));
+    cluster.etcd_put_number("c", 1).await;
+    assert_eq!(
+        soon(store.watch(NUMBERS, repaired).next()).await.unwrap().len(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_view_and_a_watch_skip_a_row_only_on_request_and_tell_it_from_a_deletion() {
     let view =
         View::of(NUMBERS, |_, _| {}).and_undecodable(NUMBERS, |bad: &mut Option<String>, key, is_bad| {
             *bad = is_bad.then(|| key.to_owned());
         });
     let view = view.without_thread();
     let mut cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
-    let store = cluster.at(0).store();
     let [a, b] = ["/tables/numbers/a", "/tables/numbers/b"];
     let revision = cluster.etcd_write(&[(a, Some("1")), (b, Some("1"))]).await;
-    let mut watch = store.watch(NUMBERS, revision);
     cluster.etcd_write(&[(a, Some("true")), (b, None)]).await;
+    assert_names_row(view.try_read(Clone::clone).await, a);
+    cluster.restart_with(0, |builder| builder).await;
+    assert_names_row(view.try_read(Clone::clone).await, a);
+    let mut watch = cluster.at(0).store().watch(NUMBERS, revision);
+    assert_names_row(soon(watch.next()).await, a);
+    let mut read = Box::pin(view.read(Clone::clone));
+    assert_eq!((&mut read).now_or_never(), None);
+
+    cluster.etcd_put("/quorate/skip-undecodable-rows", "now").await;
+    assert_eq!(soon(read).await.unwrap(), "a");
     let changes = soon(watch.next()).await.unwrap();
     assert_eq!(
         [changes[0].is_deletion(), changes[1].is_deletion()],
         [false, true]
     );
-    assert_eq!(view.read(Clone::clone).await.unwrap(), "a");
-    cluster.restart_with(0, |builder| builder).await;
-    assert_eq!(view.read(Clone::clone).await.unwrap(), "a");
+    cluster.warning(0, "/tables/numbers/a is skipped").await;
     cluster.etcd_write(&[(a, None)]).await;
     assert_eq!(view.read(Clone::clone).await, None);
-}
 
-#[tokio::test]
-async fn a_skipped_typo_does_not_excuse_an_older_row_that_a_slow_view_finds_later() {
-    let (release, released) = std::sync::mpsc::channel::<()>();
-    let released = std::sync::Mutex::new(released);
-    let slow = View::of(NUMBERS, move |(), _| _ = released.lock().unwrap().recv())
-        .and(Table::<Old>::new("topics"), |(), _| {});
-    let mut cluster = Cluster::start(3, |number, builder| {
-        let builder = builder.check_table(Table::<u64>::new("others"));
-        match number {
-            0 => builder.view(&slow),
-            1 => builder.check_table(Table::<Old>::new("topics")),
-            _ => program::<New>(builder, "new"),
-        }
-    })
-    .await;
-    create_topic(&cluster, r#""Compact""#).await;
-    cluster.etcd_put("/tables/others/typo", "{").await;
-    cluster.warning(0, "others/typo").await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    cluster.stop(2).await;
-    assert!(!cluster.warnings(0).contains("is skipped"));
-    drop(release);
-    assert!(
-        cluster
-            .warning(0, "topics/a")
-            .await
-            .contains("runs no leader code")
-    );
-}
-
-#[tokio::test]
-async fn a_replica_that_has_just_started_does_not_overlook_the_absent_member() {
-    let mut cluster = half_upgraded().await;
-    cluster.etcd_put("/tables/topics/a", "\"Compact\"").await;
-    cluster.warning(1, "r2 can").await;
-    for number in [2, 0] {
-        cluster.stop(number).await;
-    }
-    for _ in 0..20 {
-        cluster.stop(1).await;
-        cluster.running[1] = Some(cluster.builders[1].clone().start().await.unwrap());
-        let is_reviewed =
-            |text: &String| text.contains("is skipped") || text.contains("r2 runs another build");
-        let warnings = WAIT
-            .until("the warning", async || {
-                Some(cluster.warnings(1)).filter(is_reviewed)
-            })
-            .await;
-        assert!(!warnings.contains("is skipped"), "{warnings}");
-    }
+    cluster.etcd_put(b, "true").await;
+    assert_names_row(view.try_read(Clone::clone).await, b);
+    assert_names_row(soon(watch.next()).await, b);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use quorate::{StoreError, Table, View, unstable};
+use quorate::{StoreError, View, unstable};
 use tokio::sync::mpsc;
 use tonic::Response;
 
@@ -81,7 +81,7 @@ async fn tasks_and_calls_wait_for_a_slow_view_and_a_takeover_loads_nothing() {
 }
 
 #[tokio::test]
-async fn a_view_is_rebuilt_after_a_compaction_or_a_panic_and_skips_a_bad_row() {
+async fn a_view_is_rebuilt_after_a_compaction_or_a_panic() {
     let (view, consumer) = sum();
     let cluster = Cluster::start(1, |_, builder| builder.view(&view)).await;
     let (store, leader) = (cluster.at(0).store(), cluster.guard().await);
@@ -103,13 +103,6 @@ async fn a_view_is_rebuilt_after_a_compaction_or_a_panic_and_skips_a_bad_row() {
     consumer.panics_once.store(true, SeqCst);
     put(&leader, "b", 5).await.unwrap();
     assert_eq!(view.read(|sum| *sum).await, 6);
-
-    write(&leader, |tx| tx.put(Table::new("numbers"), "b", &true))
-        .await
-        .unwrap();
-    assert_eq!(view.read(|sum| *sum).await, 1);
-    put(&leader, "b", 7).await.unwrap();
-    assert_eq!(view.read(|sum| *sum).await, 8);
 }
 
 #[tokio::test]
