@@ -20,7 +20,7 @@ use quorate_host::http2::{CLIENT_PORT, PENDING_RESETS_MAX};
 use quorate_host::{
     BoxFuture, KeepaliveStream, Listener, Network, PING_TIMEOUT_OFF, Stream, Tcp, open_files_max,
 };
-use quorate_server::{Protocol, accept, detect_protocol};
+use quorate_server::{Protocol, accept, detect_protocol, mesh};
 use quorate_tls::{ClientFiles, ClientTls};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -261,7 +261,12 @@ impl Service<Request<Incoming>> for ClientService {
     type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        Box::pin(routes::handle(Arc::clone(&self.0), request).map(Ok))
+        let is_write = mesh::is_etcd_write(request.uri().path());
+        let response = routes::handle(Arc::clone(&self.0), request);
+        Box::pin(response.map(move |response| match is_write {
+            true => Ok(mesh::protect_etcd_write(response)),
+            false => Ok(response),
+        }))
     }
 }
 

@@ -32,6 +32,7 @@ mod keepalive;
 mod lifecycle;
 pub mod limits;
 mod linger;
+pub mod mesh;
 mod metrics;
 mod preface;
 mod remedy;

@@ -22,6 +22,7 @@ use tower::ServiceExt;
 
 use crate::audience::Entrance;
 use crate::linger::{Linger, LingeringBody};
+use crate::mesh;
 use crate::metrics::MeteredRoutes;
 
 /// Routes the requests of a connection, of either HTTP version.
@@ -86,6 +87,12 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         Map<BoxFuture<'static, Response<Body>>, fn(Response<Body>) -> Result<Response<Body>, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        self.route(request).map(Ok as fn(_) -> _)
+        let finish: fn(Response<Body>) -> Result<Response<Body>, Infallible> =
+            if mesh::is_etcd_write(request.uri().path()) {
+                |response| Ok(mesh::protect_etcd_write(response))
+            } else {
+                Ok
+            };
+        self.route(request).map(finish)
     }
 }

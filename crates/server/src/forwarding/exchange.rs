@@ -4,8 +4,8 @@ use std::future::poll_fn;
 
 use futures_util::{FutureExt, stream};
 use h2::{Reason, RecvStream, SendStream};
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{HeaderValue, Request, Response};
+use http::header::CONTENT_TYPE;
+use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use quorate_api::v1::error_detail::Kind;
@@ -38,30 +38,6 @@ fn outcome_unknown(why: &str) -> Status {
         message,
         Kind::OutcomeUnknown(v1::OutcomeUnknown {}),
     )
-}
-
-/// Moves an `UNAVAILABLE` whose outcome is unknown from the headers to the trailers. A service mesh repeats a call
-/// that fails in its headers.
-pub(super) fn prevent_retry(mut response: Response<Body>) -> Response<Body> {
-    let headers = response.headers_mut();
-    let code = headers
-        .get(Status::GRPC_STATUS)
-        .map(|code| Code::from_bytes(code.as_bytes()));
-    let is_unknown = headers
-        .get("quorate-outcome")
-        .is_none_or(|outcome| outcome == "unknown");
-    if code != Some(Code::Unavailable) || !is_unknown {
-        return response;
-    }
-    let mut trailers = std::mem::take(headers);
-    trailers.remove(CONTENT_LENGTH);
-    // etcd's errors state no outcome, and the Rust client resends only after this trailer.
-    trailers.insert("quorate-outcome", HeaderValue::from_static("unknown"));
-    headers.extend(trailers.remove(CONTENT_TYPE).map(|value| (CONTENT_TYPE, value)));
-    // This makes the Rust client read the trailers before it decides on a resend.
-    headers.insert("quorate-complete", 1.into());
-    let frames = stream::iter([Ok::<_, Status>(Frame::<Bytes>::trailers(trailers))]);
-    response.map(|_| Body::new(StreamBody::new(frames)))
 }
 
 /// The call ends early when `cut` returns a reason.

@@ -18,13 +18,14 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::envelope::{self, FromProgram};
-use super::exchange::{exchange, not_executed, prevent_retry};
+use super::exchange::{exchange, not_executed};
 use super::links::{Link, Links};
 use super::read_ahead;
 use crate::admission::Admission;
 use crate::forwarding_permits::ForwardingPermit;
 use crate::lifecycle::Lifecycle;
 use crate::limits::FORWARDED_CALLS_MAX;
+use crate::mesh;
 use crate::metrics::MeteredRoutes;
 
 pub(crate) const HEADER: &str = "quorate-forward";
@@ -71,14 +72,13 @@ impl Forwarder {
 
     /// No handler sees the header, so none passes it on to a call of its own.
     ///
-    /// Every response to a call with the header is protected from a mesh's retry, whichever replica serves it. Other
-    /// callers keep their errors in the headers: the proxy looks for them there.
+    /// Every response to a call with the header is protected from a mesh's retry, whichever replica serves it.
     #[must_use]
     pub fn call(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let Some(header) = request.headers_mut().remove(HEADER) else {
             return self.0.routes.call(request);
         };
-        Box::pin(self.call_at(parse(&header), request).map(prevent_retry))
+        Box::pin(self.call_at(parse(&header), request).map(mesh::protect_forwarded))
     }
 
     fn call_at(
