@@ -17,6 +17,7 @@ import (
 
 const (
 	outcomeTrailer     = "quorate-outcome"
+	committedTrailer   = "quorate-committed"
 	retryMin, retryMax = 2 * time.Millisecond, 100 * time.Millisecond
 )
 
@@ -86,6 +87,10 @@ func (c *call) begin() (*attempt, error) {
 // retry returns nil when the next attempt may begin, or else the call's error.
 func (c *call) retry(a *attempt, err error, trailer metadata.MD, sent bool) error {
 	code, outcome := status.Code(err), value(trailer, outcomeTrailer)
+	if value(trailer, committedTrailer) != "" {
+		// This error settles the earlier attempts.
+		c.resendUntil = time.Time{}
+	}
 	if outcome == "executed" {
 		return c.rejected(err)
 	}

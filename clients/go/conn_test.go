@@ -104,6 +104,16 @@ func TestARejectedResendStaysUnknown(t *testing.T) {
 	equal(t, value(trailer, outcomeTrailer), "unknown")
 }
 
+func TestAResendOfACommittedCallKeepsItsError(t *testing.T) {
+	f := newFake(t, Config{RequestIDs: true})
+	var trailer metadata.MD
+	result := f.invoke(own, grpc.Trailer(&trailer))
+	f.at(1).fail(codes.Unavailable, "unknown")
+	f.at(1).fail(codes.AlreadyExists, "executed", committedTrailer, "1")
+	equal(t, status.Code(<-result), codes.AlreadyExists)
+	equal(t, value(trailer, committedTrailer), "1")
+}
+
 func TestAnExpiredTokenIsReplaced(t *testing.T) {
 	f := newFake(t, Config{User: "u", Password: "p"})
 	for _, token := range []string{"first", "second"} {

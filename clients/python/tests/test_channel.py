@@ -56,6 +56,14 @@ async def test_an_error_of_the_handler_does_not_settle_an_earlier_attempt(fake, 
 
 
 @with_channel(request_ids=True)
+async def test_a_resend_of_a_committed_call_keeps_its_error(fake, channel):
+    call = channel.unary_unary(OWN)(b"")
+    (await fake.at(1)).fail(Code.UNAVAILABLE, outcome="unknown")
+    (await fake.at(1)).fail(Code.ALREADY_EXISTS, outcome="executed", committed="1")
+    assert await failure(call) == (Code.ALREADY_EXISTS, "executed")
+
+
+@with_channel(request_ids=True)
 async def test_a_new_leader_fails_a_call_without_a_request_id(fake, channel):
     call = channel.unary_unary("/etcdserverpb.KV/Put")(b"")
     frozen = await fake.at(1)

@@ -4,8 +4,8 @@
 //! rejects the writes of the older one, and its token lets other systems do the same.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -21,10 +21,14 @@ use crate::health::closures::{BUDGET_DEFAULT, Origin};
 use crate::store::error::StoreError;
 use crate::store::handle::{KeyStore, TIMEOUT};
 use crate::store::pipeline::Pipeline;
+use crate::store::transaction::Transaction;
 use crate::store::txn::as_root;
 use crate::yielding::yield_before_error;
 
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Records in a transaction that a call has committed. A resend of that call waits while a clone exists.
+pub(crate) type CallMark = Arc<dyn Fn(&mut Transaction<'_>) + Send + Sync>;
 
 /// What the leader's tasks and services share on one replica.
 #[derive(Clone)]
@@ -47,6 +51,7 @@ impl LeaderContext {
             context: self.clone(),
             origin: Origin::new(method),
             was_unconfirmed: Arc::default(),
+            call_mark: Weak::new(),
         }
     }
 
@@ -70,6 +75,8 @@ pub struct LeaderGuard {
     context: LeaderContext,
     origin: Arc<Origin>,
     was_unconfirmed: Arc<AtomicBool>,
+    /// Set for a call with a request id, until it ends. A guard can outlive its call in a spawned task.
+    pub(crate) call_mark: Weak<CallMark>,
 }
 
 /// This replica is no longer the leader of the guard's term, or cannot confirm that it is.

@@ -1,6 +1,7 @@
 //! Runs the closure of a transaction until its reads hold at its commit.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 
 use quorate_host::BoxFuture;
 use quorate_host::request::{Fact, note};
@@ -21,7 +22,8 @@ const OVERLAPPING_RUNS_MAX: u32 = 2;
 
 /// What a call adds to its transaction.
 pub(crate) struct CallOptions {
-    pub(crate) deadline: Instant,
+    /// Without one, the transaction waits for its turn however long the queue is.
+    pub(crate) deadline: Option<Instant>,
     pub(crate) on_commit: OnCommit,
 }
 
@@ -38,6 +40,9 @@ impl LeaderGuard {
     /// Afterwards the views have the writes. It fails with [`StoreError::Conflict`] only if etcd clients
     /// keep changing what the closure reads for ten seconds. If the future is dropped, the transaction may still commit.
     ///
+    /// With the guard of a [`Call`](crate::Call) that has a request id, a transaction that writes also marks that call. A
+    /// resend then fails with `ALREADY_EXISTS` instead of running the handler again, unless a response is stored.
+    ///
     /// ```no_run
     /// const COUNTERS: quorate::Table<u64> = quorate::Table::new("counters");
     /// # async fn example(leader: quorate::LeaderGuard) -> Result<u64, quorate::StoreError> {
@@ -52,15 +57,30 @@ impl LeaderGuard {
         &self,
         body: impl FnMut(&mut Transaction<'_>) -> Result<T, StoreError> + Send,
     ) -> Result<T, StoreError> {
-        self.transact_with(body, None).await
+        self.try_transact(body).await
     }
 
     /// Like [`Self::transact`], for a closure with an error type of its own.
     pub async fn try_transact<T: Send, E: From<StoreError> + Send>(
         &self,
-        body: impl FnMut(&mut Transaction<'_>) -> Result<T, E> + Send,
+        mut body: impl FnMut(&mut Transaction<'_>) -> Result<T, E> + Send,
     ) -> Result<T, E> {
-        self.transact_with(body, None).await
+        let mark = self.call_mark.upgrade().map(|mark| Arc::clone(&*mark));
+        let options = mark.clone().map(|mark| CallOptions {
+            deadline: None,
+            // This keeps a resend waiting until the write is decided.
+            on_commit: Arc::new(move || {
+                let _held = &mark;
+            }),
+        });
+        let marking = |tx: &mut Transaction<'_>| -> Result<T, E> {
+            let result = body(tx)?;
+            if let Some(mark) = &mark {
+                mark(tx);
+            }
+            Ok(result)
+        };
+        self.transact_with(marking, options).await
     }
 
     pub(crate) async fn transact_with<T: Send, E: From<StoreError> + Send>(
@@ -100,7 +120,9 @@ impl LeaderGuard {
                 let is_starving = conflicts >= OVERLAPPING_RUNS_MAX;
                 let may_overlap = !is_starving && !was_rejected;
                 let run = async {
-                    let ticket = queue.enter(method, deadline).map_err(StoreError::no_turn)?;
+                    let ticket = queue
+                        .enter(method, deadline.flatten())
+                        .map_err(StoreError::no_turn)?;
                     self.run_in_order(body, ticket, may_overlap).await
                 };
                 let run = tokio::select! {

@@ -140,7 +140,7 @@ class Attempts:
 
     def _rejected(self, error: AioRpcError) -> AioRpcError:
         """Keeps the rejection of one attempt from hiding that an earlier one may have been executed."""
-        if not self._resend_until:
+        if not self._resend_until or trailer(error, "committed"):
             return error
         details = f"the outcome is unknown, and the resent call was rejected: {error.details()}"
         return rpc_error(StatusCode.UNAVAILABLE, "unknown", details)

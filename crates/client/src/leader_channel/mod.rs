@@ -58,7 +58,8 @@ impl LeaderChannel {
     /// Gives each call a request id, and also resends calls that may have reached the handler. Such a call has
     /// a timeout of at most a minute.
     ///
-    /// A handler that writes with `quorate::Call::transact` takes effect once. Any other handler may run twice.
+    /// A handler does not run again once it has committed. The caller gets the response of `quorate::Call::transact`,
+    /// or else `ALREADY_EXISTS`. What a handler does outside its transactions may happen twice.
     #[must_use]
     pub fn with_request_ids(mut self) -> Self {
         self.free_slots.get_or_insert_default();
@@ -118,8 +119,9 @@ impl LeaderChannel {
                 });
         let response = response.await.map_err(to_status)?.into_inner();
         body.stop_recording();
-        // An error is not stored, so it says nothing about an earlier attempt.
+        // An error is not stored, so it says nothing about an earlier attempt, unless it has this header.
         if attempt_log.may_be_executed()
+            && !response.headers().contains_key("quorate-committed")
             && let Some(status) = Status::from_header_map(response.headers())
             && status.code() != Code::Ok
         {

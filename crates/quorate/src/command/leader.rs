@@ -120,7 +120,7 @@ async fn run(
     };
     leader.wait_for_views().await?;
     let options = CallOptions {
-        deadline,
+        deadline: Some(deadline),
         on_commit: Arc::new(|| ()),
     };
     let mut reply = leader.transact_with(once, Some(options)).await?;

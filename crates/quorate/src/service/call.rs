@@ -30,7 +30,7 @@ pub struct Call {
 }
 
 pub(super) struct CallState {
-    pub(super) slot: Option<Slot>,
+    pub(super) slot: Option<Arc<Slot>>,
     pub(super) may_have_committed: AtomicBool,
 }
 
@@ -70,7 +70,7 @@ impl Call {
             }
             Ok(Response::new(response))
         };
-        let deadline = self.deadline.unwrap_or_else(|| Instant::now() + TIMEOUT_MAX);
+        let deadline = self.deadline.or_else(|| Some(Instant::now() + TIMEOUT_MAX));
         self.leader
             .transact_with(respond, Some(CallOptions { deadline, on_commit }))
             .await
@@ -87,7 +87,7 @@ impl Call {
 }
 
 impl CallState {
-    pub(super) fn new(slot: Option<Slot>) -> Arc<Mutex<Self>> {
+    pub(super) fn new(slot: Option<Arc<Slot>>) -> Arc<Mutex<Self>> {
         Arc::new(Mutex::new(Self {
             slot,
             may_have_committed: AtomicBool::new(false),

@@ -110,7 +110,9 @@ impl Gate {
         match admitted.map_err(|_| unavailable(Unavailable::TimedOut))?? {
             Admission::Replay(message) => Ok(handler::replay(&message)),
             Admission::Run(leader, caller, slot) => {
-                let leader = *leader;
+                let (mut leader, slot) = (*leader, slot.map(Arc::new));
+                let mark = slot.clone().map(|slot| Arc::new(slot.into_mark()));
+                leader.call_mark = mark.as_ref().map(Arc::downgrade).unwrap_or_default();
                 let health = Arc::clone(&self.context.store.health);
                 let body = match &slot {
                     Some(slot) => slot.fail_if_blocking(body),

@@ -22,6 +22,7 @@ use tower::util::BoxCloneSyncService;
 use tracing::{Instrument, Span};
 
 use super::caller::Caller;
+use super::responses::COMMITTED;
 use crate::cancellation::Cancellation;
 use crate::leader_guard::LeaderGuard;
 use crate::store::error::StoreError;
@@ -191,8 +192,9 @@ fn trailers(status: &Status) -> Frame<Bytes> {
     Frame::trailers(trailers)
 }
 
-/// Also replaces `not-executed`, which a handler may have passed on from a call of its own.
+/// Also replaces the outcome that a handler may have passed on from a call of its own.
 fn mark_executed(headers: &mut HeaderMap) {
+    headers.remove(COMMITTED);
     if headers.get(OUTCOME).is_none_or(|outcome| outcome != "unknown") {
         headers.insert(OUTCOME, HeaderValue::from_static("executed"));
     }

@@ -3,6 +3,8 @@
 //! A request id is `SLOT-SEQUENCE`. A client has one call in flight in each slot, so only a slot's last response
 //! is kept. Within a term, a lock makes a call wait until its slot's earlier write is decided. The writes of
 //! earlier terms are decided before a leader serves.
+//!
+//! A transaction of the handler that has no response stores a mark instead, so that a resend does not run again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,6 +20,7 @@ use tokio::time::sleep;
 use tonic::Status;
 use tonic::body::Body;
 
+use crate::leader_guard::CallMark;
 use crate::store::error::StoreError;
 use crate::store::handle::KeyStore;
 use crate::store::snapshot::Snapshot;
@@ -25,6 +28,8 @@ use crate::store::sweep::sweep;
 use crate::store::table::Table;
 use crate::store::transaction::Transaction;
 
+/// The trailer by which a client knows that this error settles the earlier attempts of its call.
+pub(super) const COMMITTED: &str = "quorate-committed";
 const RESPONSES: Table<Vec<u8>> = Table::raw("/quorate/responses/");
 /// A slot is deleted after one to two of these without a write. Clients resend for at most a minute.
 const RETENTION: Duration = Duration::from_secs(300);
@@ -40,6 +45,9 @@ struct StoredResponse {
     method: String,
     #[prost(bytes = "vec", tag = "3")]
     message: Vec<u8>,
+    /// Set instead of `method` in a mark. A leader that knows no marks then rejects the resend, and replays no empty message.
+    #[prost(string, tag = "4")]
+    marked_method: String,
 }
 
 #[derive(Clone, Default)]
@@ -149,6 +157,12 @@ impl Slot {
             Ok(None)
         } else if stored.sequence == self.sequence && stored.method == self.method {
             Ok(Some(stored.message))
+        } else if stored.sequence == self.sequence && stored.marked_method == self.method {
+            let mut status = Status::already_exists(
+                "the call has run and committed, but its response is lost; it was not run again",
+            );
+            status.metadata_mut().insert(COMMITTED, 1.into());
+            Err(status)
         } else {
             Err(Status::invalid_argument(
                 "this quorate-request-id, or a later one, was used for another call",
@@ -161,8 +175,31 @@ impl Slot {
             sequence: self.sequence,
             method: self.method.clone(),
             message,
+            marked_method: String::new(),
         };
         tx.put_response(RESPONSES.stored_key(&self.key), stored.encode_to_vec());
+    }
+
+    pub(super) fn into_mark(self: Arc<Self>) -> CallMark {
+        Arc::new(move |tx: &mut Transaction<'_>| self.put_mark(tx))
+    }
+
+    /// A call that has only read may run again. A mark never replaces the call's response.
+    fn put_mark(&self, tx: &mut Transaction<'_>) {
+        if !tx.has_writes() {
+            return;
+        }
+        let key = RESPONSES.stored_key(&self.key);
+        let stored = tx.get_raw(key.as_bytes());
+        let stored = stored.and_then(|row| StoredResponse::decode(&row.value[..]).ok());
+        if stored.is_none_or(|stored| stored.sequence < self.sequence) {
+            let mark = StoredResponse {
+                sequence: self.sequence,
+                marked_method: self.method.clone(),
+                ..StoredResponse::default()
+            };
+            tx.put_response(key, mark.encode_to_vec());
+        }
     }
 }
 

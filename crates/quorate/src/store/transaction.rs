@@ -291,6 +291,10 @@ impl<'a> Transaction<'a> {
         self.changes.writes.values().filter(|row| row.is_none()).count()
     }
 
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.changes.writes.is_empty() || !self.changes.items.is_empty()
+    }
+
     pub(crate) fn put_response(&mut self, stored_key: String, value: Vec<u8>) {
         self.changes.response = Some((stored_key.into(), Some(uncommitted_row(value))));
     }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod budgets;
+mod call_marks;
 mod callers;
 mod cancellation;
 mod cluster;
