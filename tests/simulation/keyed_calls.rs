@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use quorate::{Builder, Command, CommandError, Handle, NotExecuted, Table};
+use quorate::{Builder, Command, CommandError, Handle, KeyScope, NotExecuted, Table};
 use quorate_host::entropy;
 use tokio::time::sleep;
 
@@ -52,7 +52,10 @@ pub(crate) async fn keep_calling(handle: Handle, calls: &RefCell<KeyedCalls>, or
     loop {
         sleep(PAUSE.mul_f64(entropy::random_fraction())).await;
         let key = calls.borrow_mut().choose_key();
-        match handle.call_with_key(NEXT, Some(&key.to_string()), &()).await {
+        match handle
+            .call_with_key(NEXT, KeyScope::Global, Some(&key.to_string()), &())
+            .await
+        {
             Ok(number) => {
                 let first = *calls.borrow_mut().numbers[key].get_or_insert(number);
                 let local = handle

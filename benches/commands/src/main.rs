@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{select_all, try_join_all};
 use quorate::{
-    AutoCompaction, Command, Coordinator, Handle, LeaderGuard, MemberConfig, MemberName, Profile, StoreError,
-    Table, TaskError, Transaction,
+    AutoCompaction, Command, Coordinator, Handle, KeyScope, LeaderGuard, MemberConfig, MemberName, Profile,
+    StoreError, Table, TaskError, Transaction,
 };
 use tokio::sync::mpsc;
 
@@ -80,7 +80,7 @@ async fn keep_calling(
             Way::Command => follower.call(INCREMENT, &()).await?,
             Way::KeyedCommand => {
                 follower
-                    .call_with_key(INCREMENT, Some(&format!("{name}-{calls}")), &())
+                    .call_with_key(INCREMENT, KeyScope::Global, Some(&format!("{name}-{calls}")), &())
                     .await?
             }
         };

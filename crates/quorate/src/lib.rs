@@ -170,6 +170,7 @@ mod yielding;
 
 pub use command::caller::Handle;
 pub use command::definition::{Command, CommandError, NotExecuted};
+pub use command::key::KeyScope;
 pub use config_file::ConfigFileError;
 pub use coordinator::{Builder, Coordinator};
 pub use error::StartError;

@@ -5,7 +5,7 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::routing::get;
 use axum::{Json, Router};
-use quorate::{CommandError, Handle, NotExecuted, Readiness};
+use quorate::{CommandError, Handle, KeyScope, NotExecuted, Readiness};
 
 use crate::feed::feed;
 use crate::sales::{BUY, Order, SOLD, SoldOut, Ticket};
@@ -28,17 +28,23 @@ async fn buy(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<Ticket>, Failure> {
-    let key = headers.get("idempotency-key").map(|key| key.to_str()).transpose();
-    let key = key.map_err(|_| (StatusCode::BAD_REQUEST, "the key must be ASCII".to_owned()))?;
+    let key = header(&headers, "idempotency-key")?;
+    // This stands in for your login, which must verify the name. All buyers without a name count as one user.
+    let user = KeyScope::User(header(&headers, "x-user")?.unwrap_or_default());
     let json: &[u8] = if body.is_empty() { b"{}" } else { &body };
     let Json(order) = Json::from_bytes(json).map_err(|error| (error.status(), error.body_text()))?;
     let order = Order { event, ..order };
     // Unlike the JSON of `order`, these bytes are the same in every release.
     let sent = [uri.path().as_bytes(), b" ", &body].concat();
-    let bought = handle.call_with_fingerprint(BUY, key, &sent, &order).await;
+    let bought = handle.call_with_fingerprint(BUY, user, key, &sent, &order).await;
     bought
         .map(Json)
         .map_err(|error| (status_of(&error), error.to_string()))
+}
+
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failure> {
+    let text = headers.get(name).map(|value| value.to_str()).transpose();
+    text.map_err(|_| (StatusCode::BAD_REQUEST, format!("{name} must be ASCII")))
 }
 
 fn status_of(error: &CommandError<SoldOut>) -> StatusCode {

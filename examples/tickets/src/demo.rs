@@ -25,7 +25,7 @@ fn buy(cluster: &LocalCluster, replica: &str, key: &str) -> Result<(), TaskError
         .lines()
         .find_map(|line| line.split_once("selling tickets at "));
     let (_, address) = listening.ok_or("the replica has not logged its address")?;
-    let arguments = format!("-X POST -H Idempotency-Key:{key} {address}/tickets/concert");
+    let arguments = format!("-X POST -H X-User:ann -H Idempotency-Key:{key} {address}/tickets/concert");
     println!("$ curl {arguments}");
     let mut curl = Command::new("curl");
     curl.args(["-fsS", "--noproxy", "*", "-w", "\n"])

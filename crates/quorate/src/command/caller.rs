@@ -13,13 +13,13 @@ use quorate_replica::{Leadership, Readiness};
 use quorate_server::{Forwarder, FromProgram};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sha2::{Digest, Sha256};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::definition::{Command, CommandError, NotExecuted};
 use super::fingerprint;
+use super::key::KeyScope;
 use super::results::SWEEP_INTERVAL;
 use super::wire::{self, Failure, Invocation, Reply, SERVICE};
 use crate::store::handle::{KeyStore, TIMEOUT};
@@ -42,8 +42,8 @@ pub struct Handle {
     free_slots: Arc<Mutex<Vec<(u128, u64)>>>,
 }
 
-/// A caller's key, and its own fingerprint of the request.
-type Key<'a> = (&'a str, Option<&'a [u8]>);
+/// A caller's scope and key, and its own fingerprint of the request.
+type Key<'a> = (KeyScope<'a>, &'a str, Option<&'a [u8]>);
 
 impl Handle {
     pub(crate) fn new(store: KeyStore, forwarder: Forwarder) -> Self {
@@ -100,19 +100,20 @@ impl Handle {
         T: DeserializeOwned,
         E: DeserializeOwned,
     {
-        self.call_with_key(command, None, request).await
+        self.call_typed(command, None, request).await
     }
 
-    /// Like [`Self::call`]. A later call with the same `key`, at any replica, gets the first response or rejection and
+    /// Like [`Self::call`]. A later call with the same `scope` and `key`, at any replica, gets the first response or rejection and
     /// runs nothing, for [ten minutes](crate::Builder::command_key_retention).
     ///
-    /// All commands and all of the program's users share the keys. An empty key is an error.
+    /// All commands share the keys of a scope. An empty key is an error.
     ///
     /// The later request must have the same JSON, apart from the order of members and those that are null. If its type
     /// may change, or a null has a meaning, use [`Self::call_with_fingerprint`].
     pub async fn call_with_key<R, T, E>(
         &self,
         command: Command<R, T, E>,
+        scope: KeyScope<'_>,
         key: Option<&str>,
         request: &R,
     ) -> Result<T, CommandError<E>>
@@ -121,7 +122,7 @@ impl Handle {
         T: DeserializeOwned,
         E: DeserializeOwned,
     {
-        self.call_typed(command, key.map(|key| (key, None)), request)
+        self.call_typed(command, key.map(|key| (scope, key, None)), request)
             .await
     }
 
@@ -133,6 +134,7 @@ impl Handle {
     pub async fn call_with_fingerprint<R, T, E>(
         &self,
         command: Command<R, T, E>,
+        scope: KeyScope<'_>,
         key: Option<&str>,
         fingerprint: &[u8],
         request: &R,
@@ -142,7 +144,7 @@ impl Handle {
         T: DeserializeOwned,
         E: DeserializeOwned,
     {
-        self.call_typed(command, key.map(|key| (key, Some(fingerprint))), request)
+        self.call_typed(command, key.map(|key| (scope, key, Some(fingerprint))), request)
             .await
     }
 
@@ -197,12 +199,12 @@ impl Handle {
                     json.len()
                 )));
             }
-            if let Some((key, own)) = key {
+            if let Some((scope, key, own)) = key {
                 if key.is_empty() {
                     return Err(invalid("its key is empty"));
                 }
                 let call = Invocation {
-                    row: format!("{:.32x}", Sha256::digest(key)),
+                    row: scope.row_of(key),
                     sequence: 0,
                     fingerprint: fingerprint::of_json(name, &json),
                     caller_fingerprint: own.map_or_else(Vec::new, |own| fingerprint::of_bytes(name, own)),

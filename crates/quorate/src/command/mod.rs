@@ -6,6 +6,7 @@
 pub(crate) mod caller;
 pub(crate) mod definition;
 mod fingerprint;
+pub(crate) mod key;
 pub(crate) mod key_quota;
 pub(crate) mod leader;
 pub(crate) mod results;

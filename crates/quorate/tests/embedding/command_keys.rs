@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::{Builder, Command, CommandError, Handle, NotExecuted, Table, TestCoordinator};
+use quorate::{Builder, Command, CommandError, Handle, KeyScope, NotExecuted, Table, TestCoordinator};
 
 use crate::cluster::{Cluster, LONG, WAIT};
 use crate::commands::{SteppedClock, cause};
@@ -33,7 +33,10 @@ fn configure(builder: Builder) -> Builder {
 
 /// Returns false if the key does not fit.
 async fn add_key(handle: &Handle, key: &str) -> bool {
-    match handle.call_with_key(REJECT, Some(key), &()).await {
+    match handle
+        .call_with_key(REJECT, KeyScope::Global, Some(key), &())
+        .await
+    {
         Err(CommandError::Rejected(())) => true,
         Err(CommandError::NotExecuted(NotExecuted::ResourceExhausted, why)) if why.contains("new keys") => {
             false
@@ -65,7 +68,9 @@ async fn keys_get_three_quarters_of_what_rows_leave_and_only_new_keys_are_reject
         let taken = fill(&handle, "k").await;
         assert!(share.contains(&taken), "{taken}% beside {rows}% of rows");
 
-        let keyed = handle.call_with_key(WRITE, Some("new"), &(1, Some(1))).await;
+        let keyed = handle
+            .call_with_key(WRITE, KeyScope::Global, Some("new"), &(1, Some(1)))
+            .await;
         assert_eq!(cause(keyed), Some(NotExecuted::ResourceExhausted));
         assert!(handle.store().get(ROWS, "1").await.unwrap().is_none());
         assert!(add_key(&handle, "k0").await, "a repeated key gets its result");
@@ -113,7 +118,11 @@ async fn keyed_calls_can_empty_a_store_that_is_full_of_rows() {
         .transact(|tx| (0..20).try_for_each(|row| tx.insert(ROWS, &row.to_string(), &String::new())));
     small_rows.await.unwrap();
     add_row(&handle, 20, 91).await;
-    let write = async |key: &str, row, bytes| handle.call_with_key(WRITE, Some(key), &(row, bytes)).await;
+    let write = async |key: &str, row, bytes| {
+        handle
+            .call_with_key(WRITE, KeyScope::Global, Some(key), &(row, bytes))
+            .await
+    };
     assert_eq!(
         cause(write("create", 21, Some(1)).await),
         Some(NotExecuted::ResourceExhausted)
@@ -131,7 +140,9 @@ async fn keyed_deletions_do_not_pass_the_limit_of_a_store_that_is_full_of_keys()
     let handle = coordinator.handle();
     add_row(&handle, 0, 0).await;
     fill(&handle, "k").await;
-    let keyed = handle.call_with_key(WRITE, Some("delete"), &(0, None)).await;
+    let keyed = handle
+        .call_with_key(WRITE, KeyScope::Global, Some("delete"), &(0, None))
+        .await;
     assert_eq!(cause(keyed), Some(NotExecuted::ResourceExhausted));
     handle.call(WRITE, &(0, None)).await.unwrap();
 }

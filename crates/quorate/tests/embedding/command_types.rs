@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use quorate::{Builder, Command, CommandError, Handle, NotExecuted, Table, TestCoordinator};
+use quorate::{Builder, Command, CommandError, Handle, KeyScope, NotExecuted, Table, TestCoordinator};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -165,7 +165,7 @@ fn counting<R: Data>(builder: Builder) -> Builder {
 async fn post<R: Data>(handle: &Handle, key: &str, body: &str) -> Result<u64, CommandError> {
     let request: R = serde_json::from_str(body).unwrap();
     handle
-        .call_with_fingerprint(count(), Some(key), body.as_bytes(), &request)
+        .call_with_fingerprint(count(), KeyScope::Global, Some(key), body.as_bytes(), &request)
         .await
 }
 
@@ -220,22 +220,38 @@ async fn the_fingerprints_decide_if_both_calls_have_one_and_otherwise_the_json()
     let (body, patch) = (r#"{"a":1}"#, Patch::from([("a".to_owned(), Some(1))]));
 
     // A key from before the program passed fingerprints.
-    assert_eq!(handle.call_with_key(count(), Some("old"), &patch).await, Ok(2));
+    assert_eq!(
+        handle
+            .call_with_key(count(), KeyScope::Global, Some("old"), &patch)
+            .await,
+        Ok(2)
+    );
     assert_eq!(post::<Patch>(&handle, "old", body).await, Ok(2));
     assert_eq!(cause(post::<Patch>(&handle, "old", r#"{"a":2}"#).await), reused);
 
     // A key from before a rollback to such a build.
     assert_eq!(post::<Patch>(&handle, "new", body).await, Ok(3));
-    assert_eq!(handle.call_with_key(count(), Some("new"), &patch).await, Ok(3));
     assert_eq!(
-        cause(handle.call_with_key(count(), Some("new"), &Patch::new()).await),
+        handle
+            .call_with_key(count(), KeyScope::Global, Some("new"), &patch)
+            .await,
+        Ok(3)
+    );
+    assert_eq!(
+        cause(
+            handle
+                .call_with_key(count(), KeyScope::Global, Some("new"), &Patch::new())
+                .await
+        ),
         reused
     );
 
-    let of_other = handle.call_with_fingerprint(other, Some("new"), body.as_bytes(), &patch);
+    let of_other =
+        handle.call_with_fingerprint(other, KeyScope::Global, Some("new"), body.as_bytes(), &patch);
     assert_eq!(cause(of_other.await), reused);
     for request in [patch, Patch::new()] {
-        let with_empty = handle.call_with_fingerprint(count(), Some("empty"), b"", &request);
+        let with_empty =
+            handle.call_with_fingerprint(count(), KeyScope::Global, Some("empty"), b"", &request);
         assert_eq!(with_empty.await, Ok(4));
     }
 }

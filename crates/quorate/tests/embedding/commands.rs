@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::{Builder, Clock, Command, CommandError, NotExecuted, SystemClock, TestCoordinator};
+use quorate::{Builder, Clock, Command, CommandError, KeyScope, NotExecuted, SystemClock, TestCoordinator};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
 use serde::{Deserialize, Serialize};
@@ -54,13 +54,18 @@ async fn a_failed_command_writes_nothing_and_says_why() {
     let coordinator = TestCoordinator::start(configure).await.unwrap();
     let (handle, too_much) = (coordinator.handle().with_timeout(LONG), Add { amount: LIMIT + 1 });
     let rejected = Err(CommandError::Rejected(LIMIT + 1));
-    assert_eq!(handle.call_with_key(ADD, Some("k"), &too_much).await, rejected);
     assert_eq!(
-        cause(handle.call_with_key(ADD, Some("k"), &ONE).await),
+        handle
+            .call_with_key(ADD, KeyScope::Global, Some("k"), &too_much)
+            .await,
+        rejected
+    );
+    assert_eq!(
+        cause(handle.call_with_key(ADD, KeyScope::Global, Some("k"), &ONE).await),
         Some(NotExecuted::KeyReused)
     );
     assert_eq!(
-        cause(handle.call_with_key(ADD, Some(""), &ONE).await),
+        cause(handle.call_with_key(ADD, KeyScope::Global, Some(""), &ONE).await),
         Some(NotExecuted::Failed)
     );
     assert_eq!(
@@ -81,14 +86,18 @@ async fn a_failed_command_writes_nothing_and_says_why() {
     }
     assert_eq!(handle.call(ADD, &ONE).await, Ok(1));
     assert_eq!(
-        handle.call_with_key(ADD, Some("k"), &too_much).await,
+        handle
+            .call_with_key(ADD, KeyScope::Global, Some("k"), &too_much)
+            .await,
         rejected,
         "it does not run again"
     );
     for _ in 0..2 {
         let in_random_order = (0..20).map(|number| (number, 0)).collect();
         assert_eq!(
-            handle.call_with_key(COUNT, Some("map"), &in_random_order).await,
+            handle
+                .call_with_key(COUNT, KeyScope::Global, Some("map"), &in_random_order)
+                .await,
             Ok(20)
         );
     }
@@ -102,6 +111,22 @@ async fn a_failed_command_writes_nothing_and_says_why() {
         cause(rolled_back.handle().call(ADD, &ONE).await),
         Some(NotExecuted::Unsupported)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn users_with_the_same_key_get_their_own_responses() {
+    let coordinator = TestCoordinator::start(configure).await.unwrap();
+    let handle = coordinator.handle();
+    for (user, want) in [("ann", 1), ("bob", 2), ("ann", 1), ("bob", 2)] {
+        let scope = KeyScope::User(user);
+        assert_eq!(
+            handle
+                .call_with_fingerprint(ADD, scope, Some("k"), b"", &ONE)
+                .await,
+            Ok(want)
+        );
+        assert_eq!(handle.call_with_key(ADD, scope, Some("k"), &ONE).await, Ok(want));
+    }
 }
 
 #[tokio::test]
@@ -125,7 +150,10 @@ async fn a_mistake_of_the_caller_is_no_problem_of_the_program() {
                 (&plain.with_detailed_errors(), want),
                 (plain, NotExecuted::Failed),
             ] {
-                assert_eq!(cause(handle.call_with_key(CREATE, key, name).await), Some(want));
+                assert_eq!(
+                    cause(handle.call_with_key(CREATE, KeyScope::Global, key, name).await),
+                    Some(want)
+                );
             }
         }
     }
@@ -148,7 +176,7 @@ async fn each_call_counts_once_across_a_failover_and_its_replica_reads_it() {
     let handles = [0, 1, 2].map(handle);
     let copies = handles
         .iter()
-        .map(|handle| handle.call_with_key(ADD, Some("first"), &ONE));
+        .map(|handle| handle.call_with_key(ADD, KeyScope::Global, Some("first"), &ONE));
     assert_eq!(join_all(copies).await, [Ok(1), Ok(1), Ok(1)]);
 
     let dying = std::cell::Cell::new(cluster.running[leader].take());
@@ -169,7 +197,12 @@ async fn each_call_counts_once_across_a_failover_and_its_replica_reads_it() {
         BTreeSet::from_iter(join_all(callers).await.concat()),
         (2..=81).collect()
     );
-    assert_eq!(handles[2].call_with_key(ADD, Some("first"), &ONE).await, Ok(1));
+    assert_eq!(
+        handles[2]
+            .call_with_key(ADD, KeyScope::Global, Some("first"), &ONE)
+            .await,
+        Ok(1)
+    );
 }
 
 #[tokio::test]
@@ -239,7 +272,10 @@ async fn a_key_lasts_for_its_retention_also_across_a_restart() {
     };
     let mut coordinator = TestCoordinator::start(configure).await.unwrap();
     assert_eq!(
-        coordinator.handle().call_with_key(ADD, Some("k"), &ONE).await,
+        coordinator
+            .handle()
+            .call_with_key(ADD, KeyScope::Global, Some("k"), &ONE)
+            .await,
         Ok(1)
     );
     for (hours, want) in [(23, 1), (25, 2)] {
@@ -247,7 +283,10 @@ async fn a_key_lasts_for_its_retention_also_across_a_restart() {
         coordinator = coordinator.restart(configure).await.unwrap();
         tokio::time::sleep(Duration::from_secs(125)).await;
         assert_eq!(
-            coordinator.handle().call_with_key(ADD, Some("k"), &ONE).await,
+            coordinator
+                .handle()
+                .call_with_key(ADD, KeyScope::Global, Some("k"), &ONE)
+                .await,
             Ok(want)
         );
     }
