@@ -56,7 +56,7 @@ func (r quorateRouter) owner(shard string) string {
 }
 
 func (r quorateRouter) call(ctx context.Context, shard string, attempt func(context.Context, string) error) error {
-	return r.routes.Call(ctx, shard, func(ctx context.Context, owner quorate.Owner) (bool, error) {
+	return r.routes.CallIdempotent(ctx, shard, func(ctx context.Context, owner quorate.Owner) (bool, error) {
 		return true, attempt(ctx, owner.Address)
 	})
 }

@@ -121,7 +121,7 @@ func ExampleRoutes_Call() {
 	defer routes.Close()
 
 	var value string
-	err = routes.Call(ctx, "eu-1", func(ctx context.Context, owner quorate.Owner) (retry bool, err error) {
+	err = routes.CallIdempotent(ctx, "eu-1", func(ctx context.Context, owner quorate.Owner) (retry bool, err error) {
 		value, err = fetch(ctx, owner.Address, owner.Key)
 		return status.Code(err) == codes.Unavailable, err
 	})

@@ -17,6 +17,10 @@ const sameOwnerPause = 100 * time.Millisecond
 // ErrNoSuchItem means that the item whose owner was requested is not in the pool.
 var ErrNoSuchItem = errors.New("the pool has no such item")
 
+// ErrNotExecuted lets [Routes.Call] repeat an attempt. Wrap it if the connection could not be opened, or the worker
+// rejected the item.
+var ErrNotExecuted = errors.New("the request was not executed")
+
 // Owner is the worker on which the item Key is ready. Each later owner has a higher Token.
 type Owner struct {
 	Key, Name, Address string
@@ -60,10 +64,26 @@ func (r *Routes) Close() {
 	r.stop(errors.New("the routes are closed"))
 }
 
-// Call runs the attempt with the item's owner, and repeats it while it returns an error with retry set. It waits while there
-// is no ready owner. Once a later owner is ready, it cancels the attempt's context and repeats the attempt after any error,
-// so the request must be safe to repeat.
-func (r *Routes) Call(ctx context.Context, key string, attempt func(context.Context, Owner) (retry bool, err error)) error {
+// Call runs the attempt with the item's owner, so that the request is executed at most once. It waits while there is no
+// ready owner, and repeats only an attempt that fails with [ErrNotExecuted]. It cancels the attempt's context once a later
+// owner is ready or the item is deleted. After any other error of an attempt, the request may have been executed.
+func (r *Routes) Call(ctx context.Context, key string, attempt func(context.Context, Owner) error) error {
+	return r.repeat(ctx, key, func(ctx context.Context, owner Owner) (bool, error) {
+		err := attempt(ctx, owner)
+		return errors.Is(err, ErrNotExecuted), err
+	})
+}
+
+// CallIdempotent is like [Routes.Call], for a request that is safe to execute twice. It repeats the attempt after an error
+// with retry set, and after any error of an attempt that it has cancelled.
+func (r *Routes) CallIdempotent(ctx context.Context, key string, attempt func(context.Context, Owner) (retry bool, err error)) error {
+	return r.repeat(ctx, key, func(ctx context.Context, owner Owner) (bool, error) {
+		retry, err := attempt(ctx, owner)
+		return retry || ctx.Err() != nil, err
+	})
+}
+
+func (r *Routes) repeat(ctx context.Context, key string, attempt func(context.Context, Owner) (retry bool, err error)) error {
 	var failure error
 	owner, err := r.Owner(ctx, key)
 	for ; err == nil; owner, err = r.NextOwner(ctx, owner) {
@@ -87,8 +107,7 @@ func (r *Routes) try(ctx context.Context, owner Owner, attempt func(context.Cont
 			cancel()
 		}
 	}()
-	retry, err := attempt(ctx, owner)
-	return retry || ctx.Err() != nil, err
+	return attempt(ctx, owner)
 }
 
 // Get returns the item's ready owner, without waiting. An item has none while it moves.

@@ -51,10 +51,10 @@ func TestRoutesLeaveASilentReplicaAndDiscardItsPartialSnapshot(t *testing.T) {
 	}
 }
 
-func TestCallRetriesTheSameOwnerAndCancelsAHungAttempt(t *testing.T) {
+func TestCallIdempotentRetriesTheSameOwnerAndCancelsAHungAttempt(t *testing.T) {
 	f, routes, stream := openRoutes(t)
 	var tokens []uint64
-	err := routes.Call(f.ctx, "a", func(ctx context.Context, owner Owner) (bool, error) {
+	err := routes.CallIdempotent(f.ctx, "a", func(ctx context.Context, owner Owner) (bool, error) {
 		if tokens = append(tokens, owner.Token); len(tokens) == 2 {
 			stream.SendMsg(readyAt("a", 2, "second", false))
 			<-ctx.Done()
@@ -66,10 +66,30 @@ func TestCallRetriesTheSameOwnerAndCancelsAHungAttempt(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(f.ctx)
 	defer cancel()
-	err = routes.Call(ctx, "a", func(context.Context, Owner) (bool, error) { cancel(); return true, io.EOF })
+	err = routes.CallIdempotent(ctx, "a", func(context.Context, Owner) (bool, error) { cancel(); return true, io.EOF })
 	equal(t, errors.Is(err, context.Canceled) && errors.Is(err, io.EOF), true)
 	routes.Close()
 	<-stream.Context().Done()
+}
+
+func TestCallRepeatsOnlyAnAttemptThatWasNotExecuted(t *testing.T) {
+	f, routes, stream := openRoutes(t)
+	attempts := 0
+	err := routes.Call(f.ctx, "a", func(context.Context, Owner) error {
+		if attempts++; attempts == 1 {
+			return errors.Join(ErrNotExecuted, io.ErrClosedPipe)
+		}
+		return io.EOF
+	})
+	equal(t, err, io.EOF)
+	err = routes.Call(f.ctx, "a", func(ctx context.Context, _ Owner) error {
+		attempts++
+		stream.SendMsg(readyAt("a", 2, "second", false))
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	equal(t, err, context.Canceled)
+	equal(t, attempts, 3)
 }
 
 func TestRoutesFailIfTheServerLacksTheMethod(t *testing.T) {
@@ -84,10 +104,10 @@ func TestRoutesFailIfTheServerLacksTheMethod(t *testing.T) {
 	equal(t, status.Code(err), codes.Unimplemented)
 }
 
-func TestCallCancelsAHungAttemptWhenItsItemIsDeleted(t *testing.T) {
+func TestCallIdempotentCancelsAHungAttemptWhenItsItemIsDeleted(t *testing.T) {
 	f, routes, stream := openRoutes(t)
 	go func() { (<-f.arrivals).respond(&wire.ListPoolItemsResponse{}) }()
-	err := routes.Call(f.ctx, "a", func(ctx context.Context, _ Owner) (bool, error) {
+	err := routes.CallIdempotent(f.ctx, "a", func(ctx context.Context, _ Owner) (bool, error) {
 		stream.SendMsg(&wire.WatchRoutesResponse{Deleted: []string{"a"}, Position: []byte("second")})
 		<-ctx.Done()
 		return false, ctx.Err()

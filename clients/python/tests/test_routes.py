@@ -8,7 +8,7 @@ import pytest
 from fake_cluster import with_channel
 from quorate.v1.pool_routes_pb2 import WatchRoutesRequest, WatchRoutesResponse
 
-from quorate_worker import NoSuchItem, Pool, Rejected
+from quorate_worker import NoSuchItem, NotExecuted, OwnerChanged, Pool, Rejected
 
 
 async def send(stream, key, token, **fields):
@@ -46,7 +46,7 @@ async def test_routes_leave_a_silent_replica_and_discard_its_partial_snapshot(fa
 
 
 @with_channel()
-async def test_call_retries_the_same_owner_and_cancels_a_hung_attempt(fake, channel):
+async def test_call_idempotent_retries_the_same_owner_and_cancels_a_hung_attempt(fake, channel):
     tokens = []
 
     async def attempt(owner):
@@ -58,15 +58,34 @@ async def test_call_retries_the_same_owner_and_cancels_a_hung_attempt(fake, chan
 
     async with opened(fake, channel) as (routes, stream):
         with pytest.raises(ValueError):
-            await routes.call("a", attempt, retry_on=OSError)
+            await routes.call_idempotent("a", attempt, retry_on=OSError)
         assert tokens == [1, 1, 2]
-        assert await routes.call("a", lambda owner: asyncio.sleep(0, owner.token), retry_on=()) == 2
+        assert await routes.call_idempotent("a", lambda owner: asyncio.sleep(0, owner.token), retry_on=()) == 2
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(routes.call("a", attempt, retry_on=Exception), 0.2)
+            await asyncio.wait_for(routes.call_idempotent("a", attempt, retry_on=Exception), 0.2)
         waiting = asyncio.create_task(routes.owner("b"))
         await fake.at(1)
     with pytest.raises(grpc.aio.UsageError):
         await waiting
+
+
+@with_channel()
+async def test_call_repeats_only_an_attempt_that_was_not_executed(fake, channel):
+    failures = [NotExecuted, ConnectionResetError]
+
+    async def fail(_):
+        raise failures.pop(0)
+
+    async def hang(_):
+        await asyncio.shield(send(stream, "a", 2, position=b"second"))
+        await asyncio.Future()
+
+    async with opened(fake, channel) as (routes, stream):
+        with pytest.raises(ConnectionResetError):
+            await routes.call("a", fail)
+        with pytest.raises(OwnerChanged):
+            await routes.call("a", hang)
+        assert await routes.call("a", lambda owner: asyncio.sleep(0, owner.token)) == 2
 
 
 @with_channel()
@@ -82,13 +101,13 @@ async def test_routes_fail_if_the_server_lacks_the_method(fake, channel):
 
 
 @with_channel()
-async def test_call_cancels_a_hung_attempt_when_its_item_is_deleted(fake, channel):
+async def test_call_idempotent_cancels_a_hung_attempt_when_its_item_is_deleted(fake, channel):
     async def attempt(_):
         await asyncio.shield(send(stream, "b", 2, deleted=["a"], position=b"second"))
         await asyncio.Future()
 
     async with opened(fake, channel) as (routes, stream):
-        call = asyncio.create_task(routes.call("a", attempt, retry_on=OSError))
+        call = asyncio.create_task(routes.call_idempotent("a", attempt, retry_on=OSError))
         await (await fake.at(1)).respond(b"")
         with pytest.raises(NoSuchItem):
             await call

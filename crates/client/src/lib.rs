@@ -41,7 +41,7 @@
 //!     let pool = client.pool("shards");
 //!     pool.put("eu-1", "s3://bucket/eu-1", 1).await?; // key, payload, weight
 //!     let routes = pool.routes().await?; // Open the table once, and share it.
-//!     routes.call("eu-1", |owner| fetch(owner.address, owner.token)).await
+//!     routes.call_idempotent("eu-1", |owner| fetch(owner.address, owner.token)).await
 //! }
 //! ```
 //!
@@ -159,7 +159,7 @@ pub use pool_worker::{
 pub use query::Query;
 pub use roles::{Campaign, Candidate, Grant, ROLE_TTL_DEFAULT, RoleState, Roles};
 pub use root::Root;
-pub use routes::{Owner, Routes};
+pub use routes::{AttemptError, Owner, Routes};
 pub use session::{OpenSession, Session, SessionState, Sessions};
 pub use snapshots::{SnapshotDownload, Snapshots};
 pub use stale::{Stale, StaleRoot};

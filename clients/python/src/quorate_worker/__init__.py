@@ -13,7 +13,7 @@ from .errors import Rejected, StopTimeout
 from .pool import PoolWorker, WorkerState
 from .pool_items import Pool
 from .route_table import Owner
-from .routes import NoSuchItem, Routes
+from .routes import NoSuchItem, NotExecuted, OwnerChanged, Routes
 from .runs import Item
 from .session import Session
 from .testing import HandlerTest
@@ -30,7 +30,9 @@ __all__ = [
     "LeaderChannel",
     "Login",
     "NoSuchItem",
+    "NotExecuted",
     "Owner",
+    "OwnerChanged",
     "Pool",
     "PoolWorker",
     "Rejected",

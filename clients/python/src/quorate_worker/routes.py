@@ -18,6 +18,14 @@ class NoSuchItem(LookupError):
     """The item whose owner was requested is not in the pool."""
 
 
+class NotExecuted(Exception):
+    """Lets `Routes.call` repeat an attempt. Raise it if the connect failed, or the worker rejected the item."""
+
+
+class OwnerChanged(Exception):
+    """The item moved or was deleted before its owner responded. The request may have been executed."""
+
+
 class Routes:
     """The ready owners of a pool's items, in local memory. `Pool.routes` creates it.
 
@@ -28,32 +36,30 @@ class Routes:
     def __init__(self, table: RouteTable, get_item: Callable[[str], Awaitable[object]]) -> None:
         self._table, self._get_item = table, get_item
 
-    async def call(
+    async def call(self, key: str, attempt: Callable[[Owner], Awaitable[Result]]) -> Result:
+        """Runs `attempt` with the item's owner, so that the request is executed at most once.
+
+        It waits while there is no ready owner, and repeats only an attempt that raises `NotExecuted`. Once a later
+        owner is ready or the item is deleted, it cancels the attempt and raises `OwnerChanged`.
+        """
+        if finished := await self._repeat(key, attempt, NotExecuted):
+            return finished.result()
+        raise OwnerChanged(f"the item {key!r} moved or was deleted before its owner responded")
+
+    async def call_idempotent(
         self,
         key: str,
         attempt: Callable[[Owner], Awaitable[Result]],
         *,
         retry_on: type[Exception] | tuple[type[Exception], ...],
     ) -> Result:
-        """Runs `attempt` with the item's owner, and repeats it while it raises one of `retry_on`.
+        """Like `call`, for a request that is safe to execute twice.
 
-        It waits while there is no ready owner, and cancels an attempt once a later owner is ready, so the request must
-        be safe to repeat.
+        It repeats an attempt that raises one of `retry_on`, or that it has cancelled.
         """
-        owner = await self.owner(key)
-
-        def is_obsolete() -> bool:
-            return self._table.token(key) > owner.token or key not in self._table.items
-
         while True:
-            try:
-                if finished := await self._run_until(is_obsolete, attempt(owner)):
-                    return finished.result()
-            except retry_on:
-                # In here, so that the traceback of a timeout shows the failure.
-                owner = await self.next_owner(owner)
-            else:
-                owner = await self.owner(key)
+            if finished := await self._repeat(key, attempt, retry_on):
+                return finished.result()
 
     def get(self, key: str) -> Owner | None:
         """The item's ready owner, without waiting. An item has none while it moves."""
@@ -79,6 +85,27 @@ class Routes:
     def staleness(self) -> float:
         """The seconds since a replica last confirmed that the table is current. Normally at most one."""
         return time.monotonic() - self._table.current_at
+
+    async def _repeat(
+        self,
+        key: str,
+        attempt: Callable[[Owner], Awaitable[Result]],
+        retry_on: type[Exception] | tuple[type[Exception], ...],
+    ) -> asyncio.Future[Result] | None:
+        """Returns the successful attempt, or None if one was cancelled because its owner is obsolete."""
+        owner = await self.owner(key)
+
+        def is_obsolete() -> bool:
+            return self._table.token(key) > owner.token or key not in self._table.items
+
+        while True:
+            try:
+                if finished := await self._run_until(is_obsolete, attempt(owner)):
+                    finished.result()
+                return finished
+            except retry_on:
+                # In here, so that the traceback of a timeout shows the failure.
+                owner = await self.next_owner(owner)
 
     async def _confirm_missing(self, key: str) -> None:
         """Only the leader can tell a missing item from one that was just put."""

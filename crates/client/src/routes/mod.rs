@@ -1,5 +1,6 @@
 //! The routing table of a pool. See docs/build/pools.md.
 
+mod attempt;
 mod sync;
 mod table;
 
@@ -12,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::{Error, Outcome};
 use crate::pool::Pool;
+pub use attempt::AttemptError;
 pub use table::Owner;
 use table::Table;
 
@@ -58,39 +60,74 @@ impl Pool {
 }
 
 impl Routes {
-    /// Runs `attempt` with the item's owner until it returns `Ok`. It waits while there is no ready owner, and drops an
-    /// attempt once a later owner is ready, so the request must be safe to repeat.
+    /// Runs `attempt` with the item's owner, so that the request is executed at most once. It waits while there is no
+    /// ready owner, and repeats only an attempt that fails with [`AttemptError::not_executed`].
     ///
-    /// Every `Err` is retried. Return an error that no retry can fix inside `Ok`.
-    pub async fn call<T, E, F>(&self, key: &str, mut attempt: impl FnMut(Owner) -> F) -> Result<T, Error>
+    /// Any other failure ends the call with [`Outcome::Unknown`]. So does an attempt that still runs when a later owner
+    /// is ready or the item is deleted. Return the owner's own errors inside `Ok`.
+    pub async fn call<T, F>(&self, key: &str, attempt: impl FnMut(Owner) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, AttemptError>>,
+    {
+        self.call_until_done(key, false, attempt).await
+    }
+
+    /// Like [`Self::call`], for a request that is safe to execute twice. It repeats `attempt` after every `Err`, and
+    /// drops and repeats it once a later owner is ready. Return an error that no retry can fix inside `Ok`.
+    pub async fn call_idempotent<T, E, F>(
+        &self,
+        key: &str,
+        attempt: impl FnMut(Owner) -> F,
+    ) -> Result<T, Error>
     where
         E: Display,
         F: Future<Output = Result<T, E>>,
     {
-        let mut last_error = None;
+        self.call_until_done(key, true, attempt).await
+    }
+
+    async fn call_until_done<T, E, F>(
+        &self,
+        key: &str,
+        is_idempotent: bool,
+        mut attempt: impl FnMut(Owner) -> F,
+    ) -> Result<T, Error>
+    where
+        E: Into<AttemptError>,
+        F: Future<Output = Result<T, E>>,
+    {
+        let mut last_error: Option<AttemptError> = None;
         let attempts = async {
             loop {
                 let owner = self.wait_for_owner(key).await?;
                 let token = owner.token;
-                last_error = Some("no response".to_owned());
-                tokio::select! {
+                last_error = Some("no response".into());
+                let failure: AttemptError = tokio::select! {
                     biased;
                     result = attempt(owner) => match result {
                         Ok(response) => return Ok(response),
-                        Err(error) => last_error = Some(error.to_string()),
+                        Err(error) => error.into(),
                     },
-                    Ok(()) = self.wait(|table| table.token(key) > Some(token) || !table.has(key)) => {}
+                    Ok(()) = self.wait(|table| table.token(key) > Some(token) || !table.has(key)) => {
+                        "the item moved or was deleted before its owner responded".into()
+                    }
+                };
+                if failure.outcome == Outcome::Unknown && !is_idempotent {
+                    last_error = None;
+                    return Err(Error::Unavailable {
+                        outcome: Outcome::Unknown,
+                        why: format!("the call to the owner of {key:?} failed: {}", failure.why),
+                    });
                 }
+                last_error = Some(failure);
                 self.pause(key, token).await;
             }
         };
         let result = timeout(self.pool.handle.call_timeout(), attempts).await;
-        match result {
-            Ok(Err(Error::Unavailable { .. })) if last_error.is_some() => {
-                Err(Error::closed(Outcome::Unknown))
-            }
-            Ok(result) => result,
-            Err(_) => Err(self.timed_out(&format!("no owner served {key:?}"), last_error)),
+        match (result, last_error) {
+            (Ok(Err(Error::Unavailable { .. })), Some(last)) => Err(Error::closed(last.outcome)),
+            (Ok(result), _) => result,
+            (Err(_), last) => Err(self.timed_out(&format!("no owner served {key:?}"), last)),
         }
     }
 
@@ -164,14 +201,14 @@ impl Routes {
         met.map_err(|_| Error::closed(Outcome::NotExecuted))
     }
 
-    fn timed_out(&self, what: &str, last_error: Option<String>) -> Error {
+    fn timed_out(&self, what: &str, last_error: Option<AttemptError>) -> Error {
         let handle = &self.pool.handle;
         let (mut why, mut outcome) = (
             format!("{what} within {:?}", handle.call_timeout()),
             Outcome::NotExecuted,
         );
         if let Some(error) = last_error {
-            (why, outcome) = (format!("{why}: {error}"), Outcome::Unknown);
+            (why, outcome) = (format!("{why}: {}", error.why), error.outcome);
         }
         let replicas = handle.core().topology.describe();
         let table = self.table.borrow();

@@ -23,7 +23,7 @@ const SHARDS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 /// Adds a line to a shard, and returns how many lines the shard has. A repeated request changes nothing.
 async fn add(routes: &Routes, shard: &str, line: u64) -> Result<u64, quorate_client::Error> {
     routes
-        .call(shard, |owner| async move {
+        .call_idempotent(shard, |owner| async move {
             let mut stream = TcpStream::connect(owner.address).await?;
             stream.write_all(format!("{shard} {line}").as_bytes()).await?;
             stream.shutdown().await?;

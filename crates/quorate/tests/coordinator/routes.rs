@@ -8,7 +8,7 @@ use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthUserAddRequest, AuthUserDeleteRequest};
 use quorate_api::v1;
 use quorate_api::v1::pool_routes_client::PoolRoutesClient;
-use quorate_client::{Client, Error, Outcome, PoolWorker, Worker};
+use quorate_client::{AttemptError, Client, Error, Outcome, PoolWorker, Worker};
 use tonic::{Code, Request, Status, Streaming};
 
 use crate::cluster::{Cluster, WAIT, malformed_field, receive, rpc, with_timeout};
@@ -84,7 +84,7 @@ async fn a_caller_follows_an_item_from_its_creation_to_its_deletion() {
         assert_eq!(pool.routes().await.unwrap().get("k").as_ref(), Some(&first));
         assert_eq!(routes.next_owner(&first).await.unwrap(), first);
 
-        let hangs_at_a = routes.call("k", |owner| async move {
+        let hangs_at_a = routes.call_idempotent("k", |owner| async move {
             if owner.name == "a" {
                 pending::<()>().await;
             }
@@ -92,15 +92,26 @@ async fn a_caller_follows_an_item_from_its_creation_to_its_deletion() {
         });
         let mut call = hangs_at_a.boxed();
         assert!((&mut call).now_or_never().is_none());
+        let mut sent_once = routes
+            .call("k", |_| pending::<Result<(), AttemptError>>())
+            .boxed();
+        assert!((&mut sent_once).now_or_never().is_none());
         a.close().await.unwrap();
         WAIT.until("the route is gone", async || routes.get("k").is_none())
             .await;
         let b = worker(&client, "b").await;
         let second = call.await.unwrap();
+        let error = sent_once.await.unwrap_err();
+        assert!(
+            matches!(&error, Error::Unavailable { outcome: Outcome::Unknown, why } if why.contains("the item moved")),
+            "{error}"
+        );
         assert!(second.name == "b" && second.token > first.token);
         assert_eq!(routes.next_owner(&first).now_or_never().unwrap().unwrap(), second);
 
-        let mut hung = routes.call("k", |_| pending::<Result<(), Error>>()).boxed();
+        let mut hung = routes
+            .call_idempotent("k", |_| pending::<Result<(), Error>>())
+            .boxed();
         assert!((&mut hung).now_or_never().is_none());
         pool.put("k", "keeps loading", 1).await.unwrap();
         WAIT.until("the route is gone", async || routes.get("k").is_none())
@@ -199,18 +210,44 @@ async fn the_table_outlasts_the_cluster_and_a_timeout_gives_the_cause() {
     let mut results = [Err("refused"), Ok(7)].into_iter();
     assert_eq!(
         routes
-            .call("k", |_| std::future::ready(results.next().unwrap()))
+            .call_idempotent("k", |_| std::future::ready(results.next().unwrap()))
             .await
             .unwrap(),
         7
     );
     let hurried = routes.with_deadline(Duration::from_millis(300));
     let error = hurried
-        .call("k", |_| async { Err::<(), _>("refused") })
+        .call_idempotent("k", |_| async { Err::<(), _>("refused") })
         .await
         .unwrap_err();
     assert!(
         matches!(&error, Error::Unavailable { outcome: Outcome::Unknown, why } if why.contains("300ms: refused")),
+        "{error}"
+    );
+    let mut results = [
+        Err(AttemptError::not_executed("refused")),
+        Err("reset".into()),
+        Ok(7),
+    ]
+    .into_iter();
+    let reset = routes.call("k", |_| std::future::ready(results.next().unwrap()));
+    let error = reset.await.unwrap_err();
+    assert!(
+        matches!(&error, Error::Unavailable { outcome: Outcome::Unknown, why } if why.ends_with("reset")),
+        "{error}"
+    );
+    let refused = hurried.call("k", |_| async {
+        Err::<(), _>(AttemptError::not_executed("refused"))
+    });
+    let error = refused.await.unwrap_err();
+    assert!(
+        matches!(
+            &error,
+            Error::Unavailable {
+                outcome: Outcome::NotExecuted,
+                ..
+            }
+        ),
         "{error}"
     );
     assert!(matches!(
