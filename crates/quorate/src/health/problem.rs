@@ -3,6 +3,8 @@
 use std::any::Any;
 use std::fmt;
 
+use quorate_types::text::shell_word;
+
 use super::reserved_keys::{DATA_VERSION, SKIP_UNDECODABLE};
 
 const CAUSE_BYTES_MAX: usize = 300;
@@ -83,7 +85,7 @@ impl fmt::Display for Problem {
             key,
             cause,
         } = self;
-        let delete = format!("`etcdctl del '{}'`", key.replace('\'', r"'\''"));
+        let delete = format!("`etcdctl del {}`", shell_word(key));
         match kind {
             Kind::DataVersion => write!(
                 f,

@@ -48,7 +48,7 @@ async fn a_view_that_panics_everywhere_names_its_row_and_causes_no_election() {
             cluster
                 .warning(number, want)
                 .await
-                .ends_with("`etcdctl del '/tables/numbers/bad'`")
+                .ends_with("`etcdctl del /tables/numbers/bad`")
         );
         assert!(cluster.http_get(number, "/readyz").await.contains("200 OK"));
     }
