@@ -24,7 +24,6 @@ def blocks(heading: str) -> list[str]:
 
 
 SETUP, CHECKS, *STEPS = blocks("Swap at the same addresses")
-OWN_UNIT = blocks("Finish in Quorate's own unit")
 (UNDO,) = blocks("Undo the swap")
 WAY_BACK = blocks("Move back to etcd")
 ADDRESSES = {"a": "10.0.1.1", "b": "10.0.1.2", "c": "10.0.1.3"}

@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from hosts import (
     ADDRESSES,
     CHECKS,
-    OWN_UNIT,
     STEPS,
     UNDO,
     WAY_BACK,
@@ -21,6 +20,7 @@ from hosts import (
 )
 
 FIRST = ADDRESSES["a"]
+START_QUORATE = STEPS[-1].partition("await_health")[0]
 
 
 @contextmanager
@@ -50,8 +50,8 @@ def swap(hosts, check, before=""):
 
 
 def reinstall_etcd(hosts: Hosts) -> None:
-    """Does what a package update does, and waits until etcd has failed on every host."""
-    hosts.run("on_all 'systemctl stop etcd'")
+    """Does what a package update does while Quorate is stopped, and waits until etcd has failed on every host."""
+    hosts.run("on_all 'systemctl stop quorate'")
     logged = {address: len(hosts.log(address)) for address in ADDRESSES.values()}
     for address in logged:
         program = hosts.directory / address / "bin/etcd"
@@ -67,7 +67,7 @@ def move_back(hosts: Hosts, check: Callable[..., str]) -> None:
     assert "nothing is restored" in hosts.refusal(WAY_BACK[-1])
     check("hold")
     hosts.run(*WAY_BACK)
-    hosts.run(WAY_BACK[-1], "on_all 'pgrep -x etcd; test ! -L etcd; test -d $ETCD_DATA_DIR/member/wal; test -z \"$(pgrep -x quorate)\"'")
+    hosts.run(WAY_BACK[-1], "on_all 'pgrep -x etcd; test -d $ETCD_DATA_DIR/member/wal; test -z \"$(pgrep -x quorate)\"'")
     # Fails unless exactly one member leads.
     hosts.leader()
     print("   back:", check("renewal"), flush=True)
@@ -81,7 +81,7 @@ def during_an_election(hosts):
         check()
         reinstall_etcd(hosts)
         assert "may have accepted writes" in hosts.refusal(UNDO)
-        hosts.run("on_all 'ln -sf quorate etcd'")
+        hosts.run("on_all 'systemctl stop etcd'", STEPS[-1])
         check()
         move_back(hosts, check)
 
@@ -101,23 +101,17 @@ def with_passwords(hosts):
     assert hosts.etcdctl("get", "--prefix", "writes/").stdout == written
 
 
-def with_certificates_into_own_unit(hosts: Hosts) -> None:
+def with_certificates_and_a_purge(hosts: Hosts) -> None:
     hosts.enable_certificate_login()
     with clients(hosts) as check:
-        assert "swap first" in hosts.refusal(OWN_UNIT[0])
-        swap(hosts, check)
         key = hosts.directory / "key"
         shutil.chown(key, 2379)
         key.chmod(0o600)
-        assert str(key) in hosts.refusal(OWN_UNIT[0])
+        assert str(key) in hosts.refusal(CHECKS)
         key.chmod(0o644)
-        (hosts.directory / FIRST / "bin/etcd-old").unlink()
-        hosts.run(*OWN_UNIT, OWN_UNIT[-1])
-        check()
-        hosts.run("on_all 'systemctl stop quorate'")
-        reinstall_etcd(hosts)
+        swap(hosts, check)
         # A purge of etcd's package deletes its directory.
-        hosts.run("on_all 'systemctl stop etcd; rm -r $ETCD_DATA_DIR; systemctl start quorate'")
+        hosts.run("on_all 'systemctl stop quorate; rm -r $ETCD_DATA_DIR; systemctl start quorate'")
         check()
         move_back(hosts, check)
 
@@ -136,18 +130,20 @@ def undone_after_each_step(hosts):
             assert problem in hosts.refusal(CHECKS).lower()
         settings.write_text(original)
         assert "every member" in hosts.refusal("unset HOSTS[2]", CHECKS)
-        stray = hosts.directory / FIRST / "lib/etcd/backup.db"
+        stray = hosts.directory / FIRST / "lib/quorate/data"
+        stray.parent.mkdir(exist_ok=True)
         stray.touch()
-        assert stray.name in hosts.refusal(CHECKS)
+        assert "quorate/data away" in hosts.refusal(CHECKS)
         stray.unlink()
+        hosts.run(CHECKS)
         for last in range(1, len(STEPS)):
             hosts.run(*STEPS[:last], UNDO)
             hosts.wait_until_healthy()
             check()
         # One replica alone elects no leader, and so has not written.
-        hosts.run(*STEPS[:-1], f"on {FIRST} 'ln -s quorate etcd'")
+        hosts.run(*STEPS[:-1], f"HOSTS=({FIRST})", START_QUORATE)
         until("the replica runs", lambda: "replica started" in hosts.log(FIRST))
-        hosts.run(f"on {FIRST} 'rm etcd'", UNDO)
+        hosts.run(UNDO)
         check()
         swap(hosts, check)
 
@@ -155,14 +151,15 @@ def undone_after_each_step(hosts):
 def host_by_host(hosts):
     only_first = f"HOSTS=({FIRST})"
     with clients(hosts) as check:
+        hosts.run(CHECKS)
         hosts.run(f"{given.etcdctl} --endpoints {hosts.endpoints[0]} {' '.join(hosts.flags)} snapshot save etcd.db")
-        hosts.run(only_first, STEPS[0], STEPS[2], STEPS[3].splitlines()[0])
+        hosts.run(only_first, STEPS[0], STEPS[2], START_QUORATE)
         until("the replica refuses", lambda: "etcd runs at the peer address" in hosts.log(FIRST))
         check()
         hosts.run('HOSTS=("${HOSTS[@]:1}")', STEPS[0])
         logged = len(hosts.log(FIRST))
         until("it refuses without etcd too", lambda: hosts.log(FIRST)[logged:].count("etcd still ran") > 1)
-        hosts.run(f"on {FIRST} 'rm etcd'", UNDO)
+        hosts.run(UNDO)
         hosts.wait_until_healthy()
         check()
         swap(hosts, check)
@@ -190,7 +187,7 @@ isolate()
 scenarios = [
     (during_an_election, False),
     (with_passwords, True),
-    (with_certificates_into_own_unit, True),
+    (with_certificates_and_a_purge, True),
     (undone_after_each_step, False),
     (host_by_host, True),
 ]

@@ -4,7 +4,7 @@ import sys
 import time
 from pathlib import Path
 
-from hosts import STEPS, Hosts, isolate, until
+from hosts import CHECKS, STEPS, Hosts, isolate, until
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "benches/milvus"))
 import probes
@@ -30,6 +30,7 @@ with Store(*sys.argv[1:4]) as store:
     running = probes.Probes("before", ddl=True)
     try:
         until("every kind of call works", lambda: running.quiet(3))
+        store.run(CHECKS)
         sessions, began = store.get("by-dev/meta/session/"), time.monotonic()
         store.run(*STEPS)
         time.sleep(SESSION_TTL + 5)
