@@ -1,4 +1,4 @@
-"""Terms, epochs and ids rise across restores, recoveries and forks. Usage: tokens.py BINARY_OF_AN_OLDER_RELEASE"""
+"""Terms, epochs, ids and revisions rise across restores, recoveries and forks. Usage: tokens.py BINARY_OF_AN_OLDER_RELEASE"""
 
 import json
 import re
@@ -9,14 +9,14 @@ from hosts import TIMEOUT, Cluster, until
 
 
 def tokens(cluster):
-    """The term, and the epoch and session id of a new worker, which does not wait for a leader."""
+    """The term, the epoch and session id of a new worker, which does not wait for a leader, and the revision."""
     line = f"timeout {TIMEOUT} quorate worker --kind data -o json --seeds {cluster.ips['n1']}"
     with subprocess.Popen(line.split(), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as worker:
         epoch = next(filter(None, (json.loads(event).get("epoch") for event in worker.stdout)))
         sessions = cluster.run(f"quorate sessions list -o json --seeds {cluster.ips['n1']}")
         worker.terminate()
-    header = until("a read", lambda: cluster.call("n1", "kv/range", key="AA=="))["header"]
-    return int(header["raft_term"]), epoch, max(map(int, re.findall(r'"session_id": ?(\d+)', sessions)))
+    header = until("a put", lambda: cluster.call("n1", "kv/put", key="AA=="))["header"]
+    return int(header["raft_term"]), epoch, max(map(int, re.findall(r'"session_id": ?(\d+)', sessions))), int(header["revision"])
 
 
 def restore(cluster, backup, names):
@@ -28,11 +28,11 @@ def restore(cluster, backup, names):
 
 def main(older_release):
     with Cluster("ips", 3, older_release) as cluster:
-        seen = [(0, 0, 0)]
+        seen = [(0, 0, 0, 0)]
 
         def check(step):
             now = tokens(cluster)
-            print(f"{step}: term {now[0]}, epoch {now[1]}, id {now[2]}", flush=True)
+            print(f"{step}: term {now[0]}, epoch {now[1]}, id {now[2]}, revision {now[3]}", flush=True)
             assert all(old < new < 2**53 for old, new in zip(seen[-1], now, strict=True))
             seen.append(now)
 

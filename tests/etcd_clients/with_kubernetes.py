@@ -1,4 +1,4 @@
-"""kube-apiserver starts on Quorate, and a watch continues when Quorate's leader is killed."""
+"""kube-apiserver starts on Quorate, keeps a watch when Quorate's leader is killed, and follows a recovery that loses writes."""
 
 import json
 import secrets
@@ -46,10 +46,24 @@ def run(cluster):
     watch = call(f"{CONFIG_MAPS}?watch=true&resourceVersion={version}")
     for number in range(20):
         if number == 10:
-            cluster.kill_leader()
+            survivor = cluster.kill_leader()
             # A write sent on the dead connection would have an unknown outcome, so a read finds a live one first.
             call(f"{CONFIG_MAPS}/map-0").read()
         name = f"map-{number}"
         created = json.load(call(CONFIG_MAPS, {"metadata": {"name": name}}))
         assert json.loads(watch.readline()) == {"type": "ADDED", "object": created}, name
     assert len(json.load(call(CONFIG_MAPS))["items"]) == 20
+
+    def cached_names():
+        """From the API server's cache, which only its watch of Quorate updates."""
+        return {item["metadata"]["name"] for item in json.load(call(f"{CONFIG_MAPS}?resourceVersion=0"))["items"]}
+
+    cluster.recover_from(survivor)
+    wait_for("a read", lambda: call(f"{CONFIG_MAPS}/map-0").read(), OSError)
+    recovered = json.load(call(CONFIG_MAPS, {"metadata": {"name": "recovered"}}))
+    assert int(recovered["metadata"]["resourceVersion"]) > int(created["metadata"]["resourceVersion"])
+    kept = {f"map-{number}" for number in range(10)}
+    wait_for("the cache to be read again", lambda: cached_names() == kept | {"recovered"}, OSError)
+    watch = call(f"{CONFIG_MAPS}?watch=true&resourceVersion={json.load(call(CONFIG_MAPS))['metadata']['resourceVersion']}")
+    created = json.load(call(CONFIG_MAPS, {"metadata": {"name": "watched"}}))
+    assert json.loads(watch.readline()) == {"type": "ADDED", "object": created}

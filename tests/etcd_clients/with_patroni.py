@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 
 import psycopg
@@ -81,7 +82,7 @@ def run(cluster):
         standby.wait_for_rows([(1,)])
 
         key, before = leader_key(cluster), primary.status()
-        cluster.kill_leader()
+        survivor = cluster.kill_leader()
         # By then the lease would have expired if Patroni could not renew it.
         after_ttl = before["dcs_last_seen"] + TTL_SECONDS + 5
         for node in nodes:
@@ -91,6 +92,14 @@ def run(cluster):
             assert primary.status()[field] == before[field], f"the primary's {field} changed"
         primary.sql("insert into t values (2)")
         standby.wait_for_rows([(1,), (2,)])
+
+        # The survivor lacks the writes since it was killed. The standby must still see the leader key expire.
+        cluster.recover_from(survivor)
+        recovered_at = time.time()
+        for node in nodes:
+            wait_for("Patroni to reach the new cluster", lambda node=node: node.status()["dcs_last_seen"] > recovered_at, OSError)
+        wait_for("the primary to write", lambda: primary.sql("select pg_is_in_recovery()") == [(False,)], psycopg.Error)
+        assert leader_key(cluster)[0]["value"] == key[0]["value"], "the primary lost the leader key"
 
         primary.kill()
         wait_for("the promotion", lambda: standby.sql("select pg_is_in_recovery()") == [(False,)], psycopg.Error)
