@@ -72,6 +72,7 @@ pub(crate) struct Clients {
     evicted: OrdMap<u64, ClientId>,
     evicted_ids: OrdMap<ClientId, u64>,
     result_count: usize,
+    result_bytes: usize,
     /// The wrapping sum of the digests of clients, cached results and evicted ids.
     digest: u128,
 }
@@ -83,6 +84,14 @@ impl Clients {
 
     pub(crate) fn result_count(&self) -> usize {
         self.result_count
+    }
+
+    pub(crate) fn evicted_count(&self) -> usize {
+        self.evicted.len()
+    }
+
+    pub(crate) fn result_bytes(&self) -> usize {
+        self.result_bytes
     }
 
     pub(crate) fn digest(&self) -> u128 {
@@ -145,6 +154,7 @@ impl Clients {
             self.subtract_digest(digest_of(id, &client));
             for (sequence, result) in &client.results {
                 self.subtract_digest(result_digest(id, *sequence, result));
+                self.result_bytes -= result.len();
             }
             self.record_eviction(id);
             count += 1;
@@ -236,6 +246,7 @@ impl Clients {
             removed_digest = removed_digest.wrapping_add(result_digest(id, oldest, &result));
             client.results.remove(&oldest);
             self.result_count -= 1;
+            self.result_bytes -= result.len();
         }
         self.subtract_digest(removed_digest);
         self.add_digest(new_digest);
@@ -258,6 +269,7 @@ impl Clients {
         let Some(client) = self.clients.get_mut(&id) else {
             return false;
         };
+        self.result_bytes += result.len();
         Arc::make_mut(client).results.insert(sequence, result);
         self.result_count += 1;
         self.add_digest(sum);

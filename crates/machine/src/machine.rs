@@ -25,6 +25,7 @@ use crate::reply::Outcome;
 
 use crate::digest;
 use crate::snapshot::read::{RecordDecoder, RestoreError, Trust, read};
+use crate::snapshot::size;
 use crate::state::State;
 
 /// An entry that is larger than this is bulk, whatever its command.
@@ -186,9 +187,9 @@ impl Machine {
         memory::state_bytes(&self.state)
     }
 
-    /// Roughly the size of a snapshot, if the values are large. Small rows take several times less.
+    /// See [`StateImage::estimated_snapshot_bytes`].
     pub fn estimated_snapshot_bytes(&self) -> u64 {
-        self.state_bytes() + self.state.kv.recent_row_bytes()
+        size::estimate(&self.state)
     }
 
     /// Copies a few rows to new allocations, and returns where to continue. The caller can do this at any time

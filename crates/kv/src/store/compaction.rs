@@ -5,7 +5,7 @@
 //! and the quota do not depend on how much has been freed, because they use differences of running totals.
 
 use imbl::OrdMap;
-use quorate_state::{ChangeSet, History};
+use quorate_state::{Change, ChangeSet, History};
 use quorate_types::Revision;
 
 use super::memory::obsolete_bytes;
@@ -18,6 +18,8 @@ const CHECKPOINT_CHANGES: usize = 1_024;
 pub(crate) struct Totals {
     pub(crate) changes: usize,
     pub(crate) history_bytes: usize,
+    /// The part of `history_bytes` that is keys and replaced values.
+    replaced_bytes: usize,
     /// Quota bytes of the versions that compacting these sets releases.
     pub(crate) obsolete_bytes: u64,
 }
@@ -26,8 +28,13 @@ impl Totals {
     fn add(&mut self, set: &ChangeSet) {
         self.changes += set.changes.len();
         self.history_bytes += set.bytes();
+        self.replaced_bytes += set.changes.iter().map(replaced_bytes).sum::<usize>();
         self.obsolete_bytes += set.changes.iter().map(obsolete_bytes).sum::<u64>();
     }
+}
+
+fn replaced_bytes(change: &Change) -> usize {
+    change.key.len() + change.before.as_ref().map_or(0, |row| row.value.len())
 }
 
 /// The running totals, and the progress of freeing.
@@ -48,9 +55,9 @@ impl Compaction {
         self.written.obsolete_bytes - self.compacted.obsolete_bytes
     }
 
-    /// The size of the changes since the last compaction.
-    pub(crate) fn history_bytes(&self) -> u64 {
-        (self.written.history_bytes - self.compacted.history_bytes) as u64
+    /// The size of the keys and the replaced values in the changes since the last compaction.
+    pub(crate) fn replaced_bytes(&self) -> u64 {
+        (self.written.replaced_bytes - self.compacted.replaced_bytes) as u64
     }
 
     /// Adds the newest change set to the totals.
@@ -79,6 +86,7 @@ impl Compaction {
         Totals {
             changes: self.compacted.changes - before.changes,
             history_bytes: self.compacted.history_bytes - before.history_bytes,
+            replaced_bytes: self.compacted.replaced_bytes - before.replaced_bytes,
             obsolete_bytes: self.compacted.obsolete_bytes - before.obsolete_bytes,
         }
     }

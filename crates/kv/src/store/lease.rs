@@ -119,6 +119,10 @@ impl Leases {
         }
     }
 
+    pub(crate) fn key_count(&self) -> usize {
+        self.attached.len()
+    }
+
     pub(crate) fn table(&self) -> &KvLeases {
         &self.table
     }

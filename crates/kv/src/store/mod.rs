@@ -113,9 +113,16 @@ impl KvStore {
         memory::current_bytes(&self.rows) + self.compaction.obsolete_bytes()
     }
 
-    /// At least the size of the current rows that were written since the last compaction. A snapshot holds those twice.
-    pub fn recent_row_bytes(&self) -> u64 {
-        self.compaction.history_bytes().min(self.rows.bytes())
+    /// At least the size of the keys and values that a snapshot stores for the history. It has each replaced value once,
+    /// and the current ones that were written since the last compaction.
+    pub fn stored_history_bytes(&self) -> u64 {
+        let all_changes = self.rows.history().bytes() as u64;
+        all_changes.min(self.compaction.replaced_bytes() + self.rows.bytes())
+    }
+
+    /// The number of keys that have a lease.
+    pub fn leased_key_count(&self) -> usize {
+        self.leases.key_count()
     }
 
     /// The oldest revision that can be read; 0 before the first compaction.

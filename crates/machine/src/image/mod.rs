@@ -10,6 +10,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::outcome::decode_outcome;
+use crate::snapshot::size;
 use crate::snapshot::write::write;
 use bytes::Bytes;
 use quorate_coordinator::CoordinatorState;
@@ -167,6 +168,11 @@ impl StateImage {
         Self {
             state: Arc::new(state),
         }
+    }
+
+    /// The size of a snapshot of this state, or a little more. O(1).
+    pub fn estimated_snapshot_bytes(&self) -> u64 {
+        size::estimate(&self.state)
     }
 
     /// The whole state as records for [`Machine::restore`](crate::Machine::restore). Each record is an

@@ -13,4 +13,5 @@ mod keyspace;
 pub(crate) mod parts;
 pub(crate) mod read;
 pub(crate) mod record;
+pub(crate) mod size;
 pub(crate) mod write;

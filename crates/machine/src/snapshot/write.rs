@@ -23,7 +23,7 @@ use crate::state::State;
 
 /// The header carries the changes made at the compact revision, unless they exceed this size. This keeps the
 /// header within one record.
-const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
+pub(super) const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<> {
     let (mut rows, mut changes, mut keyspaces) = (VecDeque::new(), VecDeque::new(), Vec::new());

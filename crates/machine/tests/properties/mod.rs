@@ -89,6 +89,13 @@ proptest! {
     }
 
     #[test]
+    fn no_snapshot_is_larger_than_its_estimate(log in random_log()) {
+        let image = replay(&encode_log(&log)).image();
+        let bytes: usize = to_snapshot(&image).iter().map(Bytes::len).sum();
+        prop_assert!(bytes as u64 <= image.estimated_snapshot_bytes());
+    }
+
+    #[test]
     fn every_state_passes_the_audit(log in random_log()) {
         let mut machine = Machine::genesis();
         for (index, entry) in encode_log(&log).iter().enumerate() {
