@@ -102,13 +102,22 @@ impl StoreError {
     /// Whether a snapshot was dropped because the disk has no room for it.
     #[must_use]
     pub fn is_snapshot_without_room(&self) -> bool {
-        matches!(self, Self::Snapshot(SnapshotError::Io { cause, .. }) if is_full(cause))
+        match self {
+            Self::Snapshot(SnapshotError::Io { cause, .. }) => is_full(cause),
+            other => matches!(other, Self::Snapshot(SnapshotError::NoRoom { .. })),
+        }
     }
 }
 
 /// Why a snapshot was not written, received or read. The store keeps running.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SnapshotError {
+    /// The snapshot was not begun, because it would not fit.
+    #[error("the disk has no room for a snapshot of about {bytes} bytes")]
+    NoRoom {
+        /// Its estimated size.
+        bytes: u64,
+    },
     /// A chunk does not start where the previous one ended.
     #[error("a snapshot chunk starts at byte {got}, but byte {expected} comes next")]
     WrongOffset {

@@ -19,3 +19,20 @@ pub const QUEUE_BYTES_HARD: usize = 256 * 1024 * 1024;
 pub fn disk_margin(volume_bytes: u64) -> u64 {
     (volume_bytes / 32).min(16 * 1024 * 1024)
 }
+
+/// The size of a whole reserve.
+#[must_use]
+pub fn disk_reserve(volume_bytes: u64) -> u64 {
+    2 * disk_margin(volume_bytes)
+}
+
+/// The largest snapshot that the store writes into `room` bytes of free space and reserve.
+///
+/// It leaves a margin for the log. A small one leaves less, because it may be the only way out of a shortage.
+#[must_use]
+pub fn snapshot_bytes_max(room: u64, volume_bytes: u64) -> u64 {
+    /// One of sled's segments, for the record of the snapshot.
+    const MANIFEST_BYTES: u64 = 512 * 1024;
+    let small = room.saturating_sub(MANIFEST_BYTES) / 2;
+    room.saturating_sub(disk_margin(volume_bytes)).max(small)
+}

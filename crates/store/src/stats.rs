@@ -30,8 +30,18 @@ pub struct StoreStats {
     pub volume_bytes: u64,
     /// The free bytes on that volume, without the store's reserve.
     pub free_bytes: u64,
-    /// Whether a snapshot was being written or received when `free_bytes` was measured.
+    /// Whether that volume has almost no inodes left.
+    pub lacks_inodes: bool,
+    /// What the reserve held when `free_bytes` was measured.
+    pub reserve_bytes: u64,
+    /// What the log's files took then. A file system can allocate more than was written.
+    pub log_allocated_bytes: u64,
+    /// Whether a snapshot was being written or received then.
     pub has_unfinished_snapshot: bool,
+    /// What such snapshots took.
+    pub unfinished_snapshot_bytes: u64,
+    /// What the snapshots took that were deleted, but still open for reading.
+    pub deleted_snapshot_bytes: u64,
     /// The size of the snapshot that the leader keeps offering and that does not fit; otherwise 0.
     pub rejected_snapshot_bytes: u64,
 }

@@ -19,10 +19,12 @@ use super::directory::{replace_file, sync_directory};
 use super::record::{Record, UnknownKind};
 use super::space::Space;
 use super::{descriptors, permissions};
-use crate::error::OpenError;
+use crate::error::{OpenError, is_full};
 
 /// The most memory that the write buffer keeps after a large batch.
 const BUFFER_BYTES_KEPT: usize = 1024 * 1024;
+/// After the volume had no room for a new chunk, the log grows by this much before the next attempt.
+const CHUNK_RETRY_BYTES: u64 = 1024 * 1024;
 
 #[derive(Clone)]
 pub(super) struct Chunk {
@@ -110,6 +112,8 @@ pub(super) struct ChunkFiles {
     written: u64,
     /// The records that follow `written`.
     buffer: Vec<u8>,
+    /// The last chunk grows at least up to this offset.
+    next_chunk_from: u64,
     pub(super) shared: Arc<SharedChunks>,
     /// Returns once `directory` is the one that the store has locked.
     pub(super) wait_for_directory: Box<dyn Fn() -> io::Result<()> + Send>,
@@ -134,6 +138,7 @@ impl ChunkFiles {
             files,
             written: chunks.last().map_or(0, |last| last.start + last.bytes),
             buffer: Vec::new(),
+            next_chunk_from: 0,
             wait_for_directory: Box::new(|| Ok(())),
             space: Space::default(),
             shared: Arc::new(SharedChunks {
@@ -154,7 +159,7 @@ impl ChunkFiles {
             .map_or(0, |start| self.end_offset() - start)
     }
 
-    pub(super) fn last_chunk_bytes(&self) -> u64 {
+    fn last_chunk_bytes(&self) -> u64 {
         self.files
             .keys()
             .next_back()
@@ -163,7 +168,7 @@ impl ChunkFiles {
 
     /// Whether the last chunk must grow beyond its size. More chunks would take the reserved descriptors from the
     /// snapshot, without which none of them can be closed.
-    pub(super) fn must_save_descriptors(&self) -> bool {
+    fn must_save_descriptors(&self) -> bool {
         self.files.len() >= descriptors::RESERVED_FOR_CHUNKS && descriptors::only_reserve_is_left()
     }
 
@@ -200,6 +205,25 @@ impl ChunkFiles {
         sync_directory(&self.directory)
     }
 
+    /// Like [`Self::add_chunk`], if the last chunk has `chunk_bytes`. Returns whether it added one. If the volume has
+    /// no room for another file, the last chunk grows instead.
+    pub(super) fn add_chunk_if_due(&mut self, chunk_bytes: u64) -> io::Result<bool> {
+        let is_due = self.last_chunk_bytes() >= chunk_bytes && self.end_offset() >= self.next_chunk_from;
+        if !is_due || self.must_save_descriptors() {
+            return Ok(false);
+        }
+        self.sync()?;
+        match self.create_chunk() {
+            Err(error) if is_full(&error) => {
+                self.next_chunk_from = self.written + CHUNK_RETRY_BYTES;
+                Ok(false)
+            }
+            created => created
+                .and_then(|()| sync_directory(&self.directory))
+                .map(|()| true),
+        }
+    }
+
     /// Like [`Self::add_chunk`], if the background check has asked for it. Returns whether it added one.
     pub(super) fn add_requested_chunk(&mut self) -> io::Result<bool> {
         if !self.shared.wants_new_chunk.swap(false, Ordering::Relaxed) {
@@ -216,9 +240,7 @@ impl ChunkFiles {
 
     fn create_chunk(&mut self) -> io::Result<()> {
         let (start, path) = (self.written, self.directory.join(file_name(self.written)));
-        let file = self
-            .space
-            .retry_while_full(0, || permissions::create_new(&path))?;
+        let file = self.space.create_file(|| permissions::create_new(&path))?;
         let inode = file.metadata()?.ino();
         self.files.insert(start, file);
         self.shared.durable().push(Chunk {

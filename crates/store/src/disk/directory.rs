@@ -3,7 +3,7 @@
 //! ```text
 //! LOCK         held while a process uses the directory; holds its pid, for error messages
 //! IDENTITY     the owning replica, the directory format, the boot count
-//! RESERVE      disk space for the time when the volume is full
+//! RESERVE      disk space for the time when the volume is full; more of it is in RESERVE.d/
 //! log/         the log's chunks
 //! snapshots/   <term>-<leader>-<index>.snap, *.tmp while being written, *.part while being received
 //! facts.sled/  the metadata database: a copy of the identity, the snapshot manifest, memberships

@@ -19,7 +19,7 @@ use rustix::process::{Pid, test_kill_process};
 use super::directory::{DirectoryPaths, FileId};
 use super::own_files::OwnFiles;
 use super::permissions;
-use crate::error::OpenError;
+use crate::error::{OpenError, is_full};
 use crate::repair::DIRECTORY_DISPLACED;
 
 /// How long to wait for the lock of an exited process. A killed replica holds its lock until the kernel has
@@ -77,8 +77,12 @@ impl DirectoryLock {
     pub(super) fn acquire(root: &Path) -> Result<Self, OpenError> {
         let lock = Self::acquire_anonymously(root)?;
         let record_holder = |file: &File| file.set_len(0).and_then(|()| write_pid(file));
-        record_holder(&lock.state().file).map_err(|error| OpenError::io("locking", root, error))?;
-        Ok(lock)
+        let recorded = record_holder(&lock.state().file);
+        match recorded {
+            // The reserve makes room only under the lock. `probe_disk` then writes the pid.
+            Err(error) if !is_full(&error) => Err(OpenError::io("locking", root, error)),
+            _ => Ok(lock),
+        }
     }
 
     /// Leaves the contents of the lock file as they are.

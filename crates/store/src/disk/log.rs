@@ -160,8 +160,9 @@ impl DiskLog {
     fn add(&mut self, record: Record) -> Result<(), StoreFault> {
         self.push(record)
             .map_err(|violation| StoreFault::invariant(&violation))?;
-        if self.files.last_chunk_bytes() >= self.chunk_bytes && !self.files.must_save_descriptors() {
-            self.begin_chunk().map_err(|error| self.write_fault(error))?;
+        let added = self.files.add_chunk_if_due(self.chunk_bytes);
+        if added.map_err(|error| self.write_fault(error))? {
+            self.push_checkpoint().map_err(|error| self.write_fault(error))?;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ mod descriptors;
 mod directory;
 mod etcd_data;
 mod etcd_fence;
+mod file_system;
 mod files;
 mod inspect;
 mod lock;
@@ -31,6 +32,7 @@ mod staging;
 mod store;
 mod threads;
 mod torn;
+mod usage;
 mod volume;
 
 pub use etcd_data::EtcdData;

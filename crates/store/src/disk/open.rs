@@ -107,7 +107,8 @@ pub(super) fn check_directory(
 pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<OpenedDirectory, OpenError> {
     misplaced::fail_if_data_is_in_ancestor_or_child(root)?;
     let (directory, lock) = prepare_directory(root)?;
-    let reserved_bytes = options.has_reserve.then(|| Reserve::make_room_to_open(root));
+    let reserve = options.has_reserve.then(|| Reserve::open(root)).transpose();
+    let reserve = reserve.map_err(|error| OpenError::io("opening", root, error))?;
     let CheckedDirectory {
         identity_file,
         log: LogScan {
@@ -190,8 +191,11 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
     let probe_times = lock
         .probe_disk()
         .map_err(|error| OpenError::io("writing to", root, error))?;
-    let reserve = reserved_bytes.map(|bytes| Reserve::open(root, bytes)).transpose();
-    let reserve = reserve.map_err(|error| OpenError::io("creating the reserve in", root, error))?;
+    if let Some(reserve) = &reserve {
+        reserve.create_directory();
+        // A running store then adds files only after a shortage, so it does not get in the way of `rm -r`.
+        reserve.refill();
+    }
     Ok(OpenedDirectory {
         lock,
         view,

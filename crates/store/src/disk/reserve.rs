@@ -1,122 +1,304 @@
-//! The file `RESERVE`, which only holds disk space. The store shrinks it when the volume is full, and grows it again
-//! when there is room. It has no contents, so nothing here needs to survive a crash.
+//! The reserve: files that only hold disk space and inodes. The store gives them up when the volume is full, and takes
+//! them back when there is room. They have no contents, so nothing here needs to survive a crash.
+//!
+//! The files are many and small, because btrfs frees an extent only when all of it is unused. `RESERVE` is the first,
+//! and goes last. It is enough for an opening, also by a release that knows only that file. The others are in `RESERVE.d`.
 
-use std::fs::File;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 
+use super::directory::sync_directory;
+use super::file_system::{FileSystem, allocated_bytes};
 use super::permissions;
 use crate::error::is_full;
-use crate::limits::disk_margin;
+use crate::limits::disk_reserve;
 
 pub(super) const RESERVE_FILE: &str = "RESERVE";
-/// Enough for `IDENTITY` and sled, which writes whole segments of 512 KiB.
-pub(super) const METADATA_BYTES: u64 = 2 * 1024 * 1024;
+pub(super) const RESERVE_DIR: &str = "RESERVE.d";
+/// Enough for `IDENTITY` and sled, which writes whole segments of 512 KiB. It is also the size of `RESERVE`.
+const METADATA_BYTES: u64 = 2 * 1024 * 1024;
+const SMALL_FILE_BYTES: u64 = 256 * 1024;
 /// The file system's own records of a write.
 const OVERHEAD_BYTES: u64 = 128 * 1024;
 /// Released space stays free for this long, so that the write that needs it can take it.
 const REFILL_PAUSE: Duration = Duration::from_secs(1);
 
-/// The size of a file system, and what `df` shows as available.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct VolumeSize {
-    pub(super) bytes: u64,
-    pub(super) free: u64,
+pub(super) struct Reserve {
+    root: PathBuf,
+    pub(super) file_system: FileSystem,
+    /// Locked while the files change.
+    state: Mutex<State>,
 }
 
-pub(super) struct Reserve {
-    file: File,
-    /// Locked while the file changes its size.
-    released_at: Mutex<Option<Instant>>,
-    /// The largest size that the file has had, also before this opening.
-    bytes_max: AtomicU64,
+#[derive(Default)]
+struct State {
+    /// The space that each file holds, by its number. `RESERVE` has the number 0.
+    files: BTreeMap<u64, u64>,
+    released_at: Option<Instant>,
+    /// The most that the reserve has held.
+    bytes_max: u64,
+    /// The file system allocates no space ahead of a write, as on ZFS.
+    is_unsupported: bool,
+}
+
+impl State {
+    fn bytes(&self) -> u64 {
+        self.files.values().sum()
+    }
 }
 
 impl Reserve {
-    /// Opens or creates the file. [`Self::refill`] gives it its size.
-    pub(super) fn open(root: &Path, bytes_before: u64) -> io::Result<Self> {
-        let file = permissions::open_or_create(&root.join(RESERVE_FILE))?;
-        let found = file.metadata()?;
-        // A sparse copy holds no space.
-        if found.blocks() * 512 < found.len() {
-            file.set_len(0)?;
-        }
-        Ok(Self {
-            file,
-            released_at: Mutex::default(),
-            bytes_max: AtomicU64::new(bytes_before),
-        })
-    }
-
-    /// Lets a directory on a full volume open, and returns the size that the file had. An error here would only hide
-    /// the opening's own.
-    pub(super) fn make_room_to_open(root: &Path) -> u64 {
-        let Some(Ok(reserve)) = root.join(RESERVE_FILE).exists().then(|| Self::open(root, 0)) else {
-            return 0;
+    /// Finds the files, and releases what the opening of a directory on a full volume needs. Call it under the lock.
+    pub(super) fn open(root: &Path) -> io::Result<Self> {
+        let reserve = Self {
+            root: root.to_owned(),
+            file_system: FileSystem::of(root)?,
+            state: Mutex::default(),
         };
-        let bytes_before = reserve.bytes();
-        reserve.make_room(METADATA_BYTES);
-        bytes_before
+        let mut state = reserve.state.lock();
+        state.files = reserve.find_files();
+        state.bytes_max = state.bytes();
+        if state.files.get(&0).is_some_and(|bytes| *bytes > METADATA_BYTES) {
+            reserve.split_first_file(&mut state);
+        }
+        drop(state);
+        if reserve.file_system.size().is_some_and(|size| size.lacks_inodes) {
+            reserve.release_files(METADATA_BYTES);
+        }
+        reserve.make_room_for_metadata();
+        // The first refill takes back what the opening has not used.
+        reserve.state.lock().released_at = None;
+        Ok(reserve)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.released_at.lock()
+    /// Only an opening does this, so that a running store creates nothing in a directory that was emptied.
+    pub(super) fn create_directory(&self) {
+        if let Err(error) = permissions::create_directory(&self.root.join(RESERVE_DIR)) {
+            tracing::warn!(%error, "could not create the directory for the reserve of disk space");
+        }
+    }
+
+    fn path(&self, number: u64) -> PathBuf {
+        match number {
+            0 => self.root.join(RESERVE_FILE),
+            _ => self.root.join(RESERVE_DIR).join(number.to_string()),
+        }
+    }
+
+    fn find_files(&self) -> BTreeMap<u64, u64> {
+        let entries = fs::read_dir(self.root.join(RESERVE_DIR));
+        let entries = entries.into_iter().flatten().flatten();
+        let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u64>().ok());
+        let found = |number| Some((number, held_bytes(&fs::metadata(self.path(number)).ok()?)));
+        numbers.chain([0]).filter_map(found).collect()
+    }
+
+    /// An earlier release has the whole reserve in `RESERVE`. Its space is taken back before another program gets it.
+    fn split_first_file(&self, state: &mut State) {
+        state.files.remove(&0);
+        let _ = fs::remove_file(self.path(0));
+        self.file_system.sync();
+        self.create_directory();
+        let size = self.file_system.size().unwrap_or_default();
+        let available = (state.bytes() + size.free).saturating_sub(METADATA_BYTES + 2 * OVERHEAD_BYTES);
+        let wanted = available.min(state.bytes_max).min(disk_reserve(size.bytes));
+        // The first refill repeats what fails here.
+        let _ = self.grow(state, wanted);
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.file.metadata().map_or(0, |found| found.len())
+        self.state.lock().bytes()
     }
 
-    /// `None` if the file system reports no size.
-    pub(super) fn volume(&self) -> Option<VolumeSize> {
-        let found = fstatvfs(&self.file).ok().filter(|found| found.f_blocks > 0)?;
-        Some(VolumeSize {
-            bytes: found.f_blocks.saturating_mul(found.f_frsize),
-            free: found.f_bavail.saturating_mul(found.f_frsize),
-        })
-    }
-
-    /// Releases what the volume lacks for a write of `bytes`.
-    pub(super) fn make_room(&self, bytes: u64) {
-        let free = self.volume().map_or(u64::MAX, |volume| volume.free);
-        if let Some(missing) = (bytes + OVERHEAD_BYTES).checked_sub(free) {
-            self.release(missing);
+    /// Releases what the volume lacks for a write of the metadata.
+    pub(super) fn make_room_for_metadata(&self) {
+        let free = self.file_system.size().map_or(u64::MAX, |size| size.free);
+        let missing = (METADATA_BYTES + OVERHEAD_BYTES).saturating_sub(free);
+        if missing > 0 && self.release_files(missing) {
+            // Otherwise the next call would not see that space.
+            self.file_system.sync();
         }
     }
 
-    /// Releases up to `bytes`, and returns whether it had any. It keeps the rest from the program that fills the volume.
+    /// Releases about `bytes`, and returns whether it had any. It keeps the rest from the program that fills the
+    /// volume. Less than a file frees nothing on btrfs, so the caller asks for more until its write succeeds.
     pub(super) fn release(&self, bytes: u64) -> bool {
-        let mut released_at = self.lock();
-        *released_at = Some(Instant::now());
-        let held = self.bytes();
-        // ext4 reuses the blocks only after the sync.
-        held > 0 && self.file.set_len(held.saturating_sub(bytes)).is_ok() && self.file.sync_all().is_ok()
+        self.shrink_last_file(bytes) || self.release_files(bytes)
     }
 
-    /// Grows the file to two margins. It takes back what it has released, and beyond that leaves as much free as it holds.
-    /// Returns whether space was denied, as by a quota that [`Self::volume`] does not show. `None` if it is too soon after a release.
+    fn shrink_last_file(&self, bytes: u64) -> bool {
+        let mut state = self.state.lock();
+        state.released_at = Some(Instant::now());
+        let Some(mut last) = state.files.last_entry().filter(|last| *last.get() > bytes) else {
+            return false;
+        };
+        let left = *last.get() - bytes;
+        let shrink = |file: File| {
+            file.set_len(left)?;
+            // ext4 reuses the blocks only after the sync.
+            file.sync_all()
+        };
+        let opened = File::options().write(true).open(self.path(*last.key()));
+        let has_shrunk = opened.and_then(shrink).is_ok();
+        if has_shrunk {
+            last.insert(left);
+        }
+        has_shrunk
+    }
+
+    /// Removes whole files, and at least one, until they add up to `bytes`. Returns whether it had any.
+    pub(super) fn release_files(&self, bytes: u64) -> bool {
+        let mut state = self.state.lock();
+        state.released_at = Some(Instant::now());
+        let (mut released, mut last_removed) = (0, None);
+        while let Some((number, held)) = state.files.pop_last() {
+            let path = self.path(number);
+            // After a failure, the caller asks again, and gets the next file.
+            let _ = fs::remove_file(&path);
+            (released, last_removed) = (released + held, Some(path));
+            if released >= bytes {
+                break;
+            }
+        }
+        if let Some(directory) = last_removed.as_deref().and_then(Path::parent) {
+            let _ = sync_directory(directory);
+        }
+        last_removed.is_some()
+    }
+
+    /// Grows the reserve to its full size. It takes back what it has released, and beyond that leaves as much free as
+    /// it holds. Returns whether space was denied, as by a quota that `df` does not show. `None` if it is too soon
+    /// after a release.
     pub(super) fn refill(&self) -> Option<bool> {
-        let released_at = self.lock();
-        if released_at.is_some_and(|at| at.elapsed() < REFILL_PAUSE) {
+        let mut state = self.state.lock();
+        if state.released_at.is_some_and(|at| at.elapsed() < REFILL_PAUSE) {
             return None;
         }
-        let (volume, held) = (self.volume().unwrap_or_default(), self.bytes());
-        let bytes_max = self.bytes_max.fetch_max(held, Ordering::Relaxed);
-        let taken_back = bytes_max.min((held + volume.free).saturating_sub(OVERHEAD_BYTES));
-        let wanted = taken_back
-            .max(volume.free.midpoint(held))
-            .min(2 * disk_margin(volume.bytes));
-        if wanted <= held {
-            return Some(false);
+        // An operator may have deleted the files. The pause lets `rm -r` finish.
+        let last = state.files.keys().next_back();
+        if last.is_some_and(|last| !self.path(*last).exists()) {
+            (state.files, state.released_at) = (self.find_files(), Some(Instant::now()));
+            return None;
         }
-        // A file system without `fallocate` has no reserve.
-        let allocated = fallocate(&self.file, FallocateFlags::empty(), held, wanted - held);
-        Some(allocated.is_err_and(|error| is_full(&error.into())))
+        let (size, held) = (self.file_system.size().unwrap_or_default(), state.bytes());
+        state.bytes_max = state.bytes_max.max(held);
+        let available = held.saturating_add(size.free);
+        let taken_back = state.bytes_max.min(available.saturating_sub(OVERHEAD_BYTES));
+        let wanted = taken_back.max(available / 2).min(disk_reserve(size.bytes));
+        Some(self.grow(&mut state, wanted).is_err_and(|error| is_full(&error)))
+    }
+
+    /// Fails only if an allocation does. A file that cannot be created shows nothing about the free space.
+    fn grow(&self, state: &mut State, wanted: u64) -> io::Result<()> {
+        if state.is_unsupported || state.bytes() >= wanted || !self.root.join(RESERVE_DIR).is_dir() {
+            return Ok(());
+        }
+        for number in 0.. {
+            let missing = wanted.saturating_sub(state.bytes());
+            if missing == 0 || state.is_unsupported {
+                break;
+            }
+            let held = state.files.get(&number).copied().unwrap_or(0);
+            let whole = if number == 0 {
+                METADATA_BYTES
+            } else {
+                SMALL_FILE_BYTES
+            };
+            let bytes = whole.min(held + missing);
+            if bytes <= held {
+                continue;
+            }
+            let Ok(file) = permissions::open_or_create(&self.path(number)) else {
+                break;
+            };
+            let allocated = fallocate(&file, FallocateFlags::empty(), 0, bytes);
+            let held = held_bytes(&file.metadata()?);
+            state.files.insert(number, held);
+            match allocated {
+                Ok(()) | Err(Errno::OPNOTSUPP) => state.is_unsupported = held < bytes,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A sparse file, as in a copy of the directory, holds less than its length.
+fn held_bytes(file: &fs::Metadata) -> u64 {
+    file.len().min(allocated_bytes(file))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    fn on_disk(reserve: &Reserve) -> Vec<u64> {
+        let files = reserve.find_files();
+        assert_eq!(files, reserve.state.lock().files);
+        files.into_values().collect()
+    }
+
+    #[test]
+    fn the_single_file_of_an_earlier_release_is_split() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = File::create(dir.path().join(RESERVE_FILE)).unwrap();
+        fallocate(
+            &file,
+            FallocateFlags::empty(),
+            0,
+            METADATA_BYTES + 2 * SMALL_FILE_BYTES,
+        )
+        .unwrap();
+        drop(file);
+        let reserve = Reserve::open(dir.path()).unwrap();
+        assert_eq!(
+            on_disk(&reserve),
+            [METADATA_BYTES, SMALL_FILE_BYTES, SMALL_FILE_BYTES]
+        );
+
+        assert!(reserve.release(4096));
+        assert_eq!(on_disk(&reserve)[2], SMALL_FILE_BYTES - 4096);
+        // The rest of that file is too little, so the next one goes too.
+        assert!(reserve.release(SMALL_FILE_BYTES));
+        assert_eq!(on_disk(&reserve), [METADATA_BYTES]);
+        assert!(reserve.release_files(0));
+        assert!(!reserve.release(1));
+    }
+
+    #[test]
+    fn sparse_and_deleted_files_are_replaced_but_not_in_an_emptied_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let sparse = File::create(dir.path().join(RESERVE_FILE)).unwrap();
+        sparse.set_len(METADATA_BYTES).unwrap();
+        let reserve = Reserve::open(dir.path()).unwrap();
+        reserve.create_directory();
+        assert_eq!(reserve.bytes(), 0);
+        assert_eq!(reserve.refill(), Some(false));
+        let whole = on_disk(&reserve);
+        assert!(whole.len() > 1 && whole[0] == METADATA_BYTES, "{whole:?}");
+
+        let refill_after_a_deletion = || {
+            assert_eq!(reserve.refill(), None);
+            reserve.state.lock().released_at = None;
+            assert_eq!(reserve.refill(), Some(false));
+        };
+        fs::remove_dir_all(dir.path().join(RESERVE_DIR)).unwrap();
+        reserve.create_directory();
+        refill_after_a_deletion();
+        assert_eq!(on_disk(&reserve), whole);
+
+        fs::remove_dir_all(dir.path().join(RESERVE_DIR)).unwrap();
+        fs::remove_file(dir.path().join(RESERVE_FILE)).unwrap();
+        refill_after_a_deletion();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

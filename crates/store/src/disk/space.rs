@@ -3,17 +3,21 @@
 //! The log may use the whole [reserve](super::reserve), and then waits as for a stalled disk. A snapshot must leave half
 //! of the reserve to the log, and fails otherwise. So a small snapshot, which frees the log, still fits on a full volume.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::reserve::{METADATA_BYTES, Reserve, VolumeSize};
+use super::file_system::allocated_bytes;
+use super::reserve::Reserve;
+use super::usage::{OpenSnapshots, SnapshotUse, StoredFiles, Usage, UsageMeter};
 use crate::error::is_full;
-use crate::limits::disk_margin;
+use crate::limits::snapshot_bytes_max;
 use crate::log_queue::LogQueue;
 use crate::stats::StoreStats;
 
@@ -21,8 +25,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A write also needs its partial blocks, and the file system's own records.
 const WRITE_OVERHEAD_BYTES: u64 = 16 * 1024;
-/// One of sled's segments, for the record of the snapshot.
-const SMALL_SNAPSHOT_LEAVES_BYTES: u64 = 512 * 1024;
+/// The most files of the reserve that go for one new file. XFS needs free blocks for it, too.
+const RELEASES_FOR_A_FILE_MAX: usize = 4;
 /// A leader offers a rejected snapshot again well within this time.
 const REJECTION_TTL: Duration = Duration::from_secs(10);
 
@@ -36,44 +40,32 @@ struct Shared {
     log_queue: Arc<LogQueue>,
     /// The volume has denied a write, whatever free space it reports.
     is_denied: AtomicBool,
-    unfinished_snapshots: AtomicUsize,
-    last: Mutex<Measurement>,
-    measured: watch::Sender<()>,
-}
-
-#[derive(Default)]
-struct Measurement {
-    volume: VolumeSize,
-    has_unfinished_snapshot: bool,
+    open_snapshots: OpenSnapshots,
+    usage: Mutex<Usage>,
     /// The size of the last snapshot from the leader that did not fit, and when it was offered.
-    rejected_snapshot: Option<(u64, Instant)>,
-}
-
-/// Marks a snapshot that is being written or received. Drop it after its file.
-pub(super) struct UnfinishedSnapshot(Space);
-
-impl Drop for UnfinishedSnapshot {
-    fn drop(&mut self) {
-        if let Some(shared) = &self.0.0 {
-            shared.unfinished_snapshots.fetch_sub(1, Ordering::SeqCst);
-        }
-    }
+    rejected_snapshot: Mutex<Option<(u64, Instant)>>,
+    measured: watch::Sender<()>,
 }
 
 impl Space {
     /// Starts the thread that measures the volume and refills `reserve`. It ends with the store.
-    pub(super) fn start(reserve: Reserve, log_queue: Arc<LogQueue>) -> io::Result<Self> {
+    pub(super) fn start(
+        reserve: Reserve,
+        log_queue: Arc<LogQueue>,
+        stored_files: impl Fn() -> StoredFiles + Send + 'static,
+    ) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             reserve,
             log_queue,
             is_denied: AtomicBool::new(false),
-            unfinished_snapshots: AtomicUsize::new(0),
-            last: Mutex::default(),
+            open_snapshots: OpenSnapshots::default(),
+            usage: Mutex::default(),
+            rejected_snapshot: Mutex::default(),
             measured: watch::Sender::new(()),
         });
         let watched = Arc::downgrade(&shared);
         let thread = thread::Builder::new().name("quorate-space".to_owned());
-        thread.spawn(move || measure_until_closed(&watched))?;
+        thread.spawn(move || measure_until_closed(&watched, stored_files))?;
         Ok(Self(Some(shared)))
     }
 
@@ -109,58 +101,77 @@ impl Space {
             if !std::mem::replace(&mut has_waited, true) {
                 tracing::error!(
                     %error,
-                    "the disk is full and its reserve is used up, so this replica acknowledges nothing until you free space or inodes"
+                    "the disk is full and its reserve is used up, so this replica acknowledges nothing until you free space"
                 );
             }
             thread::sleep(RETRY_INTERVAL);
         }
     }
 
+    /// Creates a file that the store can do without. It takes an inode from the reserve if it must, but never waits.
+    pub(super) fn create_file(&self, create: impl Fn() -> io::Result<File>) -> io::Result<File> {
+        let release = || {
+            self.0
+                .as_ref()
+                .is_some_and(|shared| shared.reserve.release_files(0))
+        };
+        for _ in 0..RELEASES_FOR_A_FILE_MAX {
+            match create() {
+                Err(error) if is_full(&error) && release() => {}
+                created => return created,
+            }
+        }
+        create()
+    }
+
     /// Call this before a write to sled, which cannot be repeated.
     pub(super) fn make_room_for_metadata(&self) {
         if let Some(shared) = &self.0 {
-            shared.reserve.make_room(METADATA_BYTES);
+            shared.reserve.make_room_for_metadata();
         }
     }
 
-    /// Fails if `bytes` more of a snapshot that has `written` bytes would leave too little for the log.
-    pub(super) fn check_snapshot_fits(&self, written: u64, bytes: u64) -> io::Result<()> {
-        let Some(Shared { reserve, .. }) = self.0.as_deref() else {
-            return Ok(());
+    /// Fails if a snapshot in `file` would leave too little for the log once it has `bytes`.
+    pub(super) fn check_snapshot_fits(&self, file: &File, bytes: u64) -> io::Result<()> {
+        match self
+            .0
+            .as_ref()
+            .is_none_or(|shared| shared.fits(file, bytes, u64::MAX))
+        {
+            true => Ok(()),
+            false => Err(io::ErrorKind::StorageFull.into()),
+        }
+    }
+
+    /// Adds `bytes` to a snapshot, with the part of the reserve that it may use.
+    pub(super) fn write_snapshot(&self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let end = offset + bytes.len() as u64;
+        self.check_snapshot_fits(file, end)?;
+        // After a denial, the volume has no room, whatever it reports.
+        let release = |shared: &Shared| {
+            shared.fits(file, end, 0) && shared.reserve.release_files(end.saturating_sub(allocated(file)))
         };
-        let is_short = |volume: VolumeSize| {
-            // A small snapshot need not leave a margin: it may be the only way out of a shortage.
-            let must_stay = (written + SMALL_SNAPSHOT_LEAVES_BYTES)
-                .saturating_add(bytes)
-                .min(disk_margin(volume.bytes));
-            volume.free.saturating_add(reserve.bytes()) < bytes.saturating_add(must_stay)
-        };
-        match reserve.volume().is_some_and(is_short) {
-            true => Err(io::ErrorKind::StorageFull.into()),
-            false => Ok(()),
+        loop {
+            match file.write_all_at(bytes, offset) {
+                Err(error) if is_full(&error) && self.0.as_deref().is_some_and(release) => {}
+                written => return written,
+            }
         }
     }
 
-    /// Call this before adding `bytes` to a snapshot that has `written` bytes.
-    pub(super) fn make_room_for_snapshot(&self, written: u64, bytes: u64) -> io::Result<()> {
-        self.check_snapshot_fits(written, bytes)?;
+    /// Counts the space of a snapshot's file until it is closed.
+    pub(super) fn track_snapshot(&self, used: SnapshotUse, file: File) -> Arc<File> {
+        let file = Arc::new(file);
         if let Some(shared) = &self.0 {
-            shared.reserve.make_room(bytes);
+            shared.open_snapshots.add(used, &file);
         }
-        Ok(())
-    }
-
-    pub(super) fn begin_snapshot(&self) -> UnfinishedSnapshot {
-        if let Some(shared) = &self.0 {
-            shared.unfinished_snapshots.fetch_add(1, Ordering::SeqCst);
-        }
-        UnfinishedSnapshot(self.clone())
+        file
     }
 
     /// Records the size of a snapshot from the leader that does not fit, or `None` once one has.
     pub(super) fn set_rejected_snapshot(&self, bytes: Option<u64>) {
         if let Some(shared) = &self.0 {
-            shared.last().rejected_snapshot = bytes.map(|bytes| (bytes, Instant::now()));
+            *shared.rejected_snapshot.lock() = bytes.map(|bytes| (bytes, Instant::now()));
         }
     }
 
@@ -173,14 +184,18 @@ impl Space {
         let Some(shared) = &self.0 else {
             return stats;
         };
-        let last = shared.last();
-        let rejected = last
-            .rejected_snapshot
-            .filter(|(_, at)| at.elapsed() < REJECTION_TTL);
+        let usage = *shared.usage.lock();
+        let rejected = *shared.rejected_snapshot.lock();
+        let rejected = rejected.filter(|(_, at)| at.elapsed() < REJECTION_TTL);
         StoreStats {
-            volume_bytes: last.volume.bytes,
-            free_bytes: last.volume.free,
-            has_unfinished_snapshot: last.has_unfinished_snapshot,
+            volume_bytes: usage.volume.bytes,
+            free_bytes: usage.volume.free,
+            lacks_inodes: usage.volume.lacks_inodes,
+            reserve_bytes: usage.reserve,
+            log_allocated_bytes: usage.log,
+            has_unfinished_snapshot: usage.unfinished_snapshots.is_some(),
+            unfinished_snapshot_bytes: usage.unfinished_snapshots.unwrap_or(0),
+            deleted_snapshot_bytes: usage.deleted_snapshots,
             rejected_snapshot_bytes: rejected.map_or(0, |(bytes, _)| bytes),
             ..stats
         }
@@ -188,33 +203,40 @@ impl Space {
 }
 
 impl Shared {
-    fn last(&self) -> MutexGuard<'_, Measurement> {
-        self.last.lock()
+    /// Whether a snapshot in `file` may grow to `bytes`, if at most `free_max` bytes are free.
+    fn fits(&self, file: &File, bytes: u64, free_max: u64) -> bool {
+        self.reserve.file_system.size().is_none_or(|size| {
+            let held = allocated(file) + self.reserve.bytes();
+            bytes <= snapshot_bytes_max(size.free.min(free_max).saturating_add(held), size.bytes)
+        })
     }
 
-    fn measure(&self) {
+    fn measure(&self, meter: &mut UsageMeter, stored_files: impl Fn() -> StoredFiles) {
         if let Some(is_denied) = self.reserve.refill() {
             self.is_denied.store(is_denied, Ordering::Relaxed);
         }
-        let has_snapshot = || self.unfinished_snapshots.load(Ordering::SeqCst) > 0;
-        let had_snapshot = has_snapshot();
-        let mut volume = self.reserve.volume().unwrap_or_default();
+        let mut usage = meter.measure(&self.reserve, stored_files, &self.open_snapshots);
         if self.is_denied.load(Ordering::Relaxed) {
-            volume.free = 0;
+            usage.volume.free = 0;
         }
-        let mut last = self.last();
-        (last.volume, last.has_unfinished_snapshot) = (volume, had_snapshot || has_snapshot());
-        drop(last);
+        *self.usage.lock() = usage;
         self.measured.send_replace(());
     }
 }
 
-fn measure_until_closed(watched: &Weak<Shared>) {
+/// The part of a snapshot that needs no more space. A compressed file takes less than its length.
+fn allocated(file: &File) -> u64 {
+    let found = file.metadata();
+    found.map_or(0, |found| allocated_bytes(&found).max(found.len()))
+}
+
+fn measure_until_closed(watched: &Weak<Shared>, stored_files: impl Fn() -> StoredFiles) {
+    let mut meter = UsageMeter::default();
     while let Some(shared) = watched
         .upgrade()
         .filter(|shared| shared.log_queue.check_open().is_ok())
     {
-        shared.measure();
+        shared.measure(&mut meter, &stored_files);
         // A closed store keeps no file open.
         drop(shared);
         thread::sleep(MEASURE_INTERVAL);

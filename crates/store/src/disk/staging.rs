@@ -11,14 +11,21 @@ use super::lock::DirectoryLock;
 use super::options::DiskOptions;
 use super::permissions;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
-use super::reserve::RESERVE_FILE;
+use super::reserve::{RESERVE_DIR, RESERVE_FILE};
 use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
 /// Entries that an empty directory may have, besides etcd's: leftovers of an earlier attempt, `lost+found` and
 /// generated certificates.
-const IGNORED_ENTRIES: [&str; 5] = ["LOCK", RESERVE_FILE, NEXT_TMP_DIR, "lost+found", "fixtures"];
+const IGNORED_ENTRIES: [&str; 6] = [
+    "LOCK",
+    RESERVE_FILE,
+    RESERVE_DIR,
+    NEXT_TMP_DIR,
+    "lost+found",
+    "fixtures",
+];
 
 /// A data directory that is being built. If it is dropped before [`finish`](Self::finish), it is removed.
 #[derive(Debug)]
@@ -262,6 +269,7 @@ mod tests {
         for (name, is_empty) in [
             ("LOCK", true),
             ("RESERVE", true),
+            ("RESERVE.d", true),
             ("lost+found", true),
             ("member", true),
             ("member.before-quorate", true),

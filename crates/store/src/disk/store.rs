@@ -21,6 +21,7 @@ use super::options::DiskOptions;
 use super::scrub::DiskScrub;
 use super::space::Space;
 use super::threads::{FILES_THREAD, LOG_THREAD};
+use super::usage::StoredFiles;
 use super::{metadata_db, snapshots};
 use crate::error::{OpenError, StoreError, StoreFault};
 use crate::identity::Identity;
@@ -121,7 +122,16 @@ fn run_log_thread(opened_directory: OpenedDirectory, send_opened: impl FnOnce(Op
     ));
     let shared = Arc::clone(&files_state.shared);
     let thread_error = |error| OpenError::io("starting a thread for", Path::new("the store"), error);
-    let space = reserve.map(|reserve| Space::start(reserve, Arc::clone(&log_queue)));
+    let (chunks, metadata) = (log.shared_chunks(), Arc::clone(&shared));
+    let stored_files = move || {
+        let chunks = chunks.durable().iter().map(|chunk| chunk.path.clone()).collect();
+        let snapshot_bytes = metadata.newest_snapshot().map_or(0, |newest| newest.id.bytes);
+        StoredFiles {
+            chunks,
+            snapshot_bytes,
+        }
+    };
+    let space = reserve.map(|reserve| Space::start(reserve, Arc::clone(&log_queue), stored_files));
     let space = match space.transpose() {
         Ok(space) => space.unwrap_or_default(),
         Err(error) => {

@@ -27,5 +27,9 @@ fn main() -> ExitCode {
     let mut tests = trials::trials(&[kill::TESTS, descriptors::TESTS].concat(), None);
     let loop_device_tests = [power_cut::TESTS, disk_faults::TESTS, reserve::TESTS].concat();
     tests.extend(trials::trials(&loop_device_tests, device::skip_reason()));
+    tests.extend(trials::trials(
+        reserve::XFS_AND_BTRFS_TESTS,
+        device::xfs_and_btrfs_skip_reason(),
+    ));
     libtest_mimic::run(&arguments, tests).exit_code()
 }

@@ -1,4 +1,4 @@
-//! A store with a reserve on a full ext4 volume: it keeps writing, then waits, and never stops by itself.
+//! A store with a reserve on a full volume: it keeps writing, then waits, and never stops by itself.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use quorate_store::{DiskOptions, DiskStore, Store, StoreError};
 use quorate_wait::Wait;
+use rustix::fs::{FallocateFlags, fallocate};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::disk_faults::run;
-use crate::support::device::LoopDevice;
+use crate::support::device::{LoopDevice, XFS_AND_BTRFS_MIB_MIN};
 use crate::support::{
     Storage, append, callback, entries, entry_of, pos, raw_snapshot, read_all, records, write_snapshot,
 };
@@ -26,6 +28,22 @@ pub(crate) const TESTS: &[Test] = &[
     }),
     ("snapshots_leave_a_part_of_the_reserve_to_the_log", || {
         run(snapshots())
+    }),
+    ("the_log_and_snapshots_go_on_without_inodes", || run(no_inodes())),
+    ("a_deleted_snapshot_counts_until_it_is_closed", || {
+        run(deleted_snapshot())
+    }),
+    ("the_reserve_outlasts_a_greedy_program_on_ext4", || {
+        run(greedy_program("ext4", &["-m", "0"]))
+    }),
+];
+
+pub(crate) const XFS_AND_BTRFS_TESTS: &[Test] = &[
+    ("the_reserve_outlasts_a_greedy_program_on_xfs", || {
+        run(greedy_program("xfs", &[]))
+    }),
+    ("the_reserve_outlasts_a_greedy_program_on_btrfs", || {
+        run(greedy_program("btrfs", &[]))
     }),
 ];
 
@@ -47,7 +65,16 @@ async fn open(device: &LoopDevice) -> Arc<dyn Store> {
 }
 
 fn reserve_bytes(device: &LoopDevice) -> u64 {
-    fs::metadata(device.path().join("data/RESERVE")).unwrap().len()
+    let small_files = fs::read_dir(device.path().join("data/RESERVE.d"))
+        .unwrap()
+        .flatten();
+    let paths = small_files
+        .map(|file| file.path())
+        .chain([device.path().join("data/RESERVE")]);
+    paths
+        .filter_map(|path| fs::metadata(path).ok())
+        .map(|file| file.len())
+        .sum()
 }
 
 async fn wait_for_reserve(device: &LoopDevice) {
@@ -59,7 +86,9 @@ async fn wait_for_reserve(device: &LoopDevice) {
 
 fn fill(path: &Path) {
     let mut file = File::options().append(true).create(true).open(path).unwrap();
-    while file.write_all(&[0; 1024]).is_ok() {}
+    for block in [vec![0; 1 << 20], vec![0; 1 << 10]] {
+        while file.write_all(&block).is_ok() {}
+    }
 }
 
 /// Appends on a full volume until the reserve is gone. Returns the number of acknowledged entries, and the result of
@@ -179,6 +208,7 @@ async fn snapshots() {
         .write(true)
         .open(device.path().join("data/RESERVE"));
     fill(&device.path().join("filler"));
+    fs::remove_dir_all(device.path().join("data/RESERVE.d")).unwrap();
     reserve.unwrap().set_len(1 << 20).unwrap();
     fill(&device.path().join("filler"));
     write_snapshot(&store, Some(pos(1, 19)), &records(10))
@@ -191,4 +221,95 @@ async fn snapshots() {
     assert_eq!(receiver.finish().await.unwrap().id, id);
     assert_eq!(store.stats().rejected_snapshot_bytes, 0);
     store.close().await;
+}
+
+async fn no_inodes() {
+    let device = LoopDevice::format("ext4", 128, &["-N", "128"]).unwrap();
+    let mut names = (0..).map(|number| device.path().join(format!("other-{number}")));
+    let mut use_all_inodes = || while File::create(names.next().unwrap()).is_ok() {};
+    let store = open(&device).await;
+    WAIT.until("the reserve is measured", async || {
+        store.stats().reserve_bytes > 0
+    })
+    .await;
+    use_all_inodes();
+    WAIT.until("the lack shows", async || store.stats().lacks_inodes)
+        .await;
+    assert!(store.stats().free_bytes > 0);
+    write_snapshot(&store, None, &records(10)).await.unwrap();
+    store.close().await;
+    drop(store);
+
+    use_all_inodes();
+    let store = open(&device).await;
+    // These need more chunks than the reserve has files.
+    for index in 0..500 {
+        use_all_inodes();
+        append(&store, vec![entry_of(1, index, ENTRY_BYTES)])
+            .await
+            .unwrap();
+    }
+    assert_eq!(reserve_bytes(&device), 0);
+    assert_entries(&store, 500).await;
+    store.close().await;
+    drop(store);
+
+    for number in 0..10 {
+        fs::remove_file(device.path().join(format!("other-{number}"))).unwrap();
+    }
+    let store = open(&device).await;
+    assert_entries(&store, 500).await;
+    store.close().await;
+}
+
+async fn deleted_snapshot() {
+    let device = LoopDevice::new(64).unwrap();
+    let store = open(&device).await;
+    let old = write_snapshot(&store, Some(pos(1, 1)), &records(10_000))
+        .await
+        .unwrap();
+    let readers = (
+        store.open_snapshot().await.unwrap(),
+        store.open_snapshot().await.unwrap(),
+    );
+    write_snapshot(&store, Some(pos(1, 2)), &records(10))
+        .await
+        .unwrap();
+    let deleted_bytes = || store.stats().deleted_snapshot_bytes;
+    WAIT.until("it counts", async || deleted_bytes() >= old.id.bytes)
+        .await;
+    assert!(deleted_bytes() < 2 * old.id.bytes, "each file counts once");
+    drop(readers);
+    WAIT.until("it no longer counts", async || deleted_bytes() == 0)
+        .await;
+    store.close().await;
+}
+
+/// Another program takes whatever becomes free. The store begins with the single file of an earlier release.
+async fn greedy_program(file_system: &'static str, options: &[&str]) {
+    let device = LoopDevice::format(file_system, XFS_AND_BTRFS_MIB_MIN, options).unwrap();
+    let (data, filler) = (device.path().join("data"), device.path().join("filler"));
+    let without_reserve = DiskStore::open(&data, DiskOptions::default()).await.unwrap();
+    without_reserve.close().await;
+    let single_file = File::create(data.join("RESERVE")).unwrap();
+    fallocate(&single_file, FallocateFlags::empty(), 0, 16 << 20).unwrap();
+    drop(single_file);
+    let take_all = || {
+        for _ in 0..2 {
+            fill(&filler);
+            device.sync();
+        }
+    };
+    for start in 0..2 {
+        take_all();
+        let store = open(&device).await;
+        for index in 10 * start..10 * (start + 1) {
+            take_all();
+            let appended = append(&store, vec![entry_of(1, index, 5_000)]);
+            timeout(Duration::from_secs(30), appended).await.unwrap().unwrap();
+        }
+        assert_eq!(read_all(&store).await.len() as u64, 10 * (start + 1));
+        store.close().await;
+    }
+    assert!(reserve_bytes(&device) >= RESERVE_BYTES_MIN);
 }

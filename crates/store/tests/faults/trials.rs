@@ -14,7 +14,7 @@ pub(crate) type Test = (&'static str, fn());
 pub(crate) fn trials(tests: &[Test], skip_reason: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
     if let Some(reason) = &skip_reason {
-        eprintln!("ignoring the tests that need root, ext4 and loop devices: {reason}");
+        eprintln!("ignoring tests that need root, mkfs and loop devices: {reason}");
     }
     let trials = tests.iter().map(|&(name, test)| match &skip_reason {
         Some(reason) if required => {

@@ -1,4 +1,4 @@
-//! An ext4 file system on a loop device, which can lose power, fail, and be full. Needs root.
+//! A file system on a loop device, which can be full. ext4 can also lose power and fail. Needs root.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 use std::fs::{self, File};
@@ -14,6 +14,7 @@ const WAIT: Wait = Wait::new(Duration::from_secs(10), Duration::from_millis(10))
 /// The file system; unmounted when dropped.
 pub struct LoopDevice {
     dir: tempfile::TempDir,
+    file_system: &'static str,
     mounted: bool,
 }
 
@@ -56,19 +57,40 @@ pub fn skip_reason() -> Option<String> {
     LoopDevice::new(16).map(drop).err()
 }
 
+/// XFS takes no smaller volume, and btrfs leaves little of one for data.
+pub const XFS_AND_BTRFS_MIB_MIN: u64 = 320;
+
+pub fn xfs_and_btrfs_skip_reason() -> Option<String> {
+    let failure = |file_system| LoopDevice::format(file_system, XFS_AND_BTRFS_MIB_MIN, &[]).err();
+    ["xfs", "btrfs"].into_iter().find_map(failure)
+}
+
 impl LoopDevice {
     pub fn new(mib: u64) -> Result<Self, String> {
+        Self::format(
+            "ext4",
+            mib,
+            &["-F", "-E", "lazy_itable_init=0,lazy_journal_init=0"],
+        )
+    }
+
+    /// `options` are those of `mkfs`.
+    pub fn format(file_system: &'static str, mib: u64, options: &[&str]) -> Result<Self, String> {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
         let image = dir.path().join("image");
         let made = File::create(&image).and_then(|file| file.set_len(mib << 20));
         made.map_err(|error| format!("cannot create the image: {error}"))?;
         fs::create_dir(dir.path().join("mounted")).map_err(|error| error.to_string())?;
         command(
-            "mkfs.ext4",
-            &["-q", "-F", "-E", "lazy_itable_init=0,lazy_journal_init=0"],
+            &format!("mkfs.{file_system}"),
+            &[["-q"].as_slice(), options].concat(),
             &[&image],
         )?;
-        let mut device = Self { dir, mounted: false };
+        let mut device = Self {
+            dir,
+            file_system,
+            mounted: false,
+        };
         device.mount("rw")?;
         Ok(device)
     }
@@ -83,6 +105,11 @@ impl LoopDevice {
         self.dir.path().join("mounted")
     }
 
+    /// Makes the space of deleted files available, which btrfs otherwise does later.
+    pub fn sync(&self) {
+        command("sync", &["--file-system"], &[&self.path()]).unwrap();
+    }
+
     pub fn image(&self) -> PathBuf {
         self.dir.path().join("image")
     }
@@ -90,10 +117,13 @@ impl LoopDevice {
     pub fn mount(&mut self, mode: &str) -> Result<(), String> {
         // Only explicit flushes reach the disk: the journal's timer and the kernel's writeback are too slow
         // to matter.
-        let options = format!("loop,{mode},commit=300");
+        let options = match self.file_system {
+            "ext4" => format!("loop,{mode},commit=300"),
+            _ => format!("loop,{mode}"),
+        };
         command(
             "mount",
-            &["-t", "ext4", "-o", &options],
+            &["-t", self.file_system, "-o", &options],
             &[&self.image(), &self.path()],
         )?;
         self.mounted = true;

@@ -12,6 +12,7 @@ use quorate_host::BoxFuture;
 use crate::disk::descriptors::{self, RefillOnDrop};
 use crate::disk::files::FilesThread;
 use crate::disk::snapshot_dir::READ_BUFFER_BYTES;
+use crate::disk::usage::SnapshotUse;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Frame, FrameReader, ReadError, Snapshot, SnapshotReader, damaged};
 
@@ -38,6 +39,7 @@ enum Cursor {
 impl Reader {
     /// Opens the newest snapshot. Returns `None` if there is none.
     pub(in crate::disk) async fn open(thread: FilesThread) -> Result<Option<Self>, StoreError> {
+        let space = thread.space.clone();
         let opened = thread
             .run(move |files_state| {
                 let (Some(snapshot), Some(path)) = (
@@ -48,7 +50,8 @@ impl Reader {
                 };
                 let file =
                     descriptors::open(|| File::open(&path)).map_err(|error| SnapshotError::io(&path, error));
-                Ok(Some((snapshot, path, file.map(Arc::new))))
+                let file = file.map(|file| space.track_snapshot(SnapshotUse::Read, file));
+                Ok(Some((snapshot, path, file)))
             })
             .await?;
         Ok(opened.map(|(snapshot, path, file)| Self {

@@ -7,8 +7,8 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_host::BoxFuture;
@@ -18,18 +18,18 @@ use crate::disk::descriptors::{self, RefillOnDrop};
 use crate::disk::files::FilesThread;
 use crate::disk::permissions;
 use crate::disk::snapshot_dir::{NO_TRANSFER, READ_BUFFER_BYTES, SYNC_EVERY_BYTES};
-use crate::disk::space::{Space, UnfinishedSnapshot};
+use crate::disk::space::Space;
+use crate::disk::usage::SnapshotUse;
 use crate::error::{SnapshotError, StoreError, is_full};
 use crate::snapshot::{
     Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotReceiver, check_chunk, check_received,
 };
 
 struct PartialFile {
-    file: File,
+    file: Arc<File>,
     received: u64,
     unflushed: u64,
     _refill: RefillOnDrop,
-    _unfinished: UnfinishedSnapshot,
 }
 
 pub(in crate::disk) struct Receiver {
@@ -75,7 +75,7 @@ fn resume(directory: &Path, path: &Path, id: SnapshotId, space: &Space) -> io::R
             fs::remove_file(other)?;
         }
     }
-    let file = permissions::open_or_create(path)?;
+    let file = space.create_file(|| permissions::open_or_create(path))?;
     let mut received = 0;
     if let Ok(mut frames) = FrameReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, &file)) {
         received = frames.offset();
@@ -84,14 +84,13 @@ fn resume(directory: &Path, path: &Path, id: SnapshotId, space: &Space) -> io::R
         }
     }
     file.set_len(received)?;
-    space.check_snapshot_fits(received, id.bytes.saturating_sub(received))?;
+    space.check_snapshot_fits(&file, id.bytes)?;
     space.set_rejected_snapshot(None);
     Ok(PartialFile {
-        file,
+        file: space.track_snapshot(SnapshotUse::Unfinished, file),
         received,
         unflushed: 0,
         _refill: RefillOnDrop,
-        _unfinished: space.begin_snapshot(),
     })
 }
 
@@ -107,8 +106,7 @@ fn fault(thread: &FilesThread, id: SnapshotId, path: &Path, error: io::Error) ->
 
 impl PartialFile {
     fn write(&mut self, chunk: &[u8], space: &Space) -> io::Result<()> {
-        space.make_room_for_snapshot(self.received, chunk.len() as u64)?;
-        self.file.write_all_at(chunk, self.received)?;
+        space.write_snapshot(&self.file, chunk, self.received)?;
         self.received += chunk.len() as u64;
         self.unflushed += chunk.len() as u64;
         if self.unflushed >= SYNC_EVERY_BYTES {

@@ -1,8 +1,8 @@
 //! Writes a snapshot: encodes records into blocks, and writes those to a temporary file.
 
 use std::fs::{self, File};
-use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate_host::BoxFuture;
 
@@ -10,27 +10,26 @@ use super::install::install;
 use crate::disk::files::FilesThread;
 use crate::disk::permissions;
 use crate::disk::snapshot_dir::SYNC_EVERY_BYTES;
-use crate::disk::space::{Space, UnfinishedSnapshot};
+use crate::disk::space::Space;
+use crate::disk::usage::SnapshotUse;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, SnapshotWriter};
 
 /// A file that is removed on drop, unless it has been renamed.
 struct TempFile {
     path: PathBuf,
-    file: File,
+    file: Arc<File>,
     written: u64,
     unflushed: u64,
     space: Space,
-    _unfinished: UnfinishedSnapshot,
 }
 
 impl TempFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let written = self
             .space
-            .make_room_for_snapshot(self.written, bytes.len() as u64)
+            .write_snapshot(&self.file, bytes, self.written)
             .and_then(|()| {
-                self.file.write_all(bytes)?;
                 self.written += bytes.len() as u64;
                 self.unflushed += bytes.len() as u64;
                 if self.unflushed >= SYNC_EVERY_BYTES {
@@ -77,14 +76,13 @@ impl Writer {
             .run(move |files_state| {
                 let number = files_state.snapshots.next_id();
                 let path = files_state.snapshots.directory.join(format!("{number}.tmp"));
-                let file =
-                    permissions::create_file(&path).map_err(|error| SnapshotError::io(&path, error))?;
+                let file = space.create_file(|| permissions::create_file(&path));
+                let file = file.map_err(|error| SnapshotError::io(&path, error))?;
                 let temporary = TempFile {
                     path,
-                    file,
+                    file: space.track_snapshot(SnapshotUse::Unfinished, file),
                     written: 0,
                     unflushed: 0,
-                    _unfinished: space.begin_snapshot(),
                     space,
                 };
                 let mut bytes = Vec::new();
