@@ -170,7 +170,7 @@ tests:
               instance: a
             exp_annotations:
               summary: A replica's volume is running out of space
-              description: a (quorate ) has 1MiB free. Free space there, grow the volume, or delete data and compact.
+              description: a (quorate ) has 1MiB free. Free space there, or grow the volume. quorate status says whether deleting data helps.
       - eval_time: 3m
         alertname: QuorateDiskAlarm
       - eval_time: 5m

@@ -1,4 +1,5 @@
-//! The task that judges each measurement of the disk, raises the disk alarm, and reclaims space.
+//! The task that follows the [account](crate::state::disk_space::account) of each measurement of the disk: it raises
+//! the disk alarm, paces the log, and reclaims space.
 
 use std::io;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
-use quorate_types::format_error_chain;
+use quorate_types::{Index, format_error_chain};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -14,26 +15,21 @@ use super::handle::Consensus;
 use super::rewrite::LogRewrite;
 use crate::base::leadership::Role;
 use crate::base::unavailable::Unavailable;
-use crate::state::disk_space::{ALARM_WARNING, DiskUsage, majority_lacks_room};
+use crate::state::disk_space::account::{DiskAccount, DiskPlan, Reclaim, snapshot_fits};
+use crate::state::disk_space::{ALARM_WARNING, majority_lacks_room};
 
-/// A snapshot that has failed is tried again when there is more room for it, or after this long.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// The pause after a snapshot that has failed although it seemed to fit.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) struct DiskMonitor {
     consensus: Consensus,
-    usage: DiskUsage,
-    /// The largest state since space was last reclaimed.
-    state_max: u64,
-    /// The replica has been short since then. A deletion can end the shortage before its space has returned.
-    was_short: bool,
-    /// When the last attempt failed, and [`Self::room`] at its start.
-    failure: Option<(Instant, i128)>,
+    account: DiskAccount,
+    /// When the last attempt ended, if it failed.
+    failed_at: Option<Instant>,
 }
 
 /// An attempt to reclaim space that has ended.
 struct Attempt {
-    room: i128,
-    state: u64,
     result: io::Result<()>,
     requests: Vec<oneshot::Sender<bool>>,
 }
@@ -62,12 +58,9 @@ impl Consensus {
 impl DiskMonitor {
     pub(super) fn new(consensus: Consensus) -> Self {
         Self {
-            // The data may have been deleted before a restart.
-            state_max: consensus.store.stats().snapshot_bytes,
             consensus,
-            usage: DiskUsage::default(),
-            was_short: false,
-            failure: None,
+            account: DiskAccount::default(),
+            failed_at: None,
         }
     }
 
@@ -76,21 +69,20 @@ impl DiskMonitor {
             return;
         };
         measurements.mark_changed();
-        let (mut attempt, mut waiting) = (None, Vec::new());
+        let mut attempt = None;
         loop {
             let is_reclaiming = attempt.is_some();
             tokio::select! {
                 measured = measurements.changed() => {
                     if measured.is_err() {
-                        return;
+                        return self.consensus.disk.set_log_allowance(u64::MAX);
                     }
-                    self.measure(is_reclaiming);
-                    if !is_reclaiming && self.is_reclaim_due() {
-                        attempt = Some(self.reclaim(Vec::new()));
+                    let is_due = self.measure(is_reclaiming);
+                    if !is_reclaiming {
+                        // A request waits for a measurement, because the operator may have just made room.
+                        let requests = Vec::from_iter(std::iter::from_fn(|| requests.try_recv().ok()));
+                        attempt = self.reclaim(is_due, requests);
                     }
-                }
-                1.. = requests.recv_many(&mut waiting, usize::MAX), if !is_reclaiming => {
-                    attempt = Some(self.reclaim(std::mem::take(&mut waiting)));
                 }
                 Some(ended) = OptionFuture::from(attempt.as_mut()) => {
                     attempt = None;
@@ -102,37 +94,70 @@ impl DiskMonitor {
         }
     }
 
-    fn measure(&mut self, is_reclaiming: bool) {
-        let Consensus {
-            store,
-            applied_state,
-            disk,
-            ..
-        } = &self.consensus;
-        let state = applied_state
-            .estimated_snapshot_bytes()
-            .unwrap_or(self.usage.state);
-        self.state_max = self.state_max.max(state);
-        self.usage = DiskUsage {
-            store: store.stats(),
-            state,
-            deleted: self.state_max - state,
+    /// Returns whether it is time to reclaim space.
+    fn measure(&mut self, is_reclaiming: bool) -> bool {
+        let next_snapshot = self.consensus.applied_state.estimated_snapshot_bytes();
+        self.account = DiskAccount {
+            store: self.consensus.store.stats(),
+            next_snapshot: next_snapshot.unwrap_or(self.account.next_snapshot),
+            running_snapshot: self.consensus.disk.running_snapshot().unwrap_or(0),
         };
-        // Until the purge, the new snapshot and the old log both take space.
-        self.usage.store.has_unfinished_snapshot |= is_reclaiming;
-        if self.usage.store.volume_bytes > 0 {
-            let before = disk.verdict().unwrap_or_default();
-            let verdict = self.usage.verdict(before);
-            self.was_short |= verdict.is_short;
-            disk.verdict.store(Some(Arc::new(verdict)));
-            if (before.is_low, before.is_short) != (verdict.is_low, verdict.is_short) {
-                match verdict.warning() {
-                    Some(warning) => tracing::warn!("{warning}"),
-                    None => tracing::info!("there is enough disk space again"),
-                }
+        let plan = (self.account.store.volume_bytes > 0).then(|| self.plan(is_reclaiming));
+        // A shortage lifts the limit on the log, so the alarm comes first.
+        self.update_alarm();
+        let log_allowance = plan.map_or(u64::MAX, |plan| plan.log_allowance);
+        self.consensus.disk.set_log_allowance(log_allowance);
+        if plan.is_some_and(|plan| plan.ends_transfers) {
+            self.end_transfers_of_deleted_snapshots();
+        }
+        plan.is_some_and(|plan| plan.reclaims)
+    }
+
+    /// Also publishes the verdict.
+    fn plan(&self, is_reclaiming: bool) -> DiskPlan {
+        let disk = &self.consensus.disk;
+        let before = disk.verdict().unwrap_or_default();
+        let plan = self.account.plan(before, self.reclaim_state(is_reclaiming));
+        let verdict = plan.verdict;
+        disk.verdict.store(Some(Arc::new(verdict)));
+        let [old, new] =
+            [before, verdict].map(|verdict| (verdict.is_low, verdict.is_short, verdict.lacks_inodes));
+        if old != new {
+            match verdict.warning() {
+                Some(warning) => tracing::warn!("{warning}"),
+                None => tracing::info!("there is enough disk space again"),
             }
         }
-        self.update_alarm();
+        plan
+    }
+
+    fn reclaim_state(&self, is_reclaiming: bool) -> Reclaim {
+        let consensus = &self.consensus;
+        let purged = consensus.store.log_state().purged;
+        let first_entry = Index(purged.map_or(0, |last| last.index.0 + 1));
+        if is_reclaiming || self.account.running_snapshot > 0 {
+            Reclaim::Running
+        } else if self.failed_at.is_some_and(|at| at.elapsed() < RETRY_AFTER) {
+            Reclaim::Failed
+        } else if self.account.store.has_unfinished_snapshot
+            || !consensus.applied_state.has_applied(first_entry)
+        {
+            Reclaim::Pointless
+        } else {
+            Reclaim::Possible
+        }
+    }
+
+    /// Each of these peers then gets the current snapshot.
+    fn end_transfers_of_deleted_snapshots(&self) {
+        let Consensus { store, peers, .. } = &self.consensus;
+        let current = store.snapshot().and_then(|snapshot| snapshot.id.last);
+        let is_deleted = |index| current.is_some_and(|current| index < current.index.0);
+        for (member, _) in self.consensus.latest_members().members {
+            if peers.catch_ups.snapshot(member.node).is_some_and(is_deleted) {
+                peers.catch_ups.abort(member.node);
+            }
+        }
     }
 
     fn update_alarm(&self) {
@@ -160,55 +185,51 @@ impl DiskMonitor {
         }
     }
 
-    /// The free space that the next snapshot would leave.
-    fn room(&self) -> i128 {
-        i128::from(self.usage.store.free_bytes) - i128::from(self.usage.next_snapshot())
-    }
-
-    fn is_reclaim_due(&self) -> bool {
-        let may_fit_now = |(at, room): (Instant, i128)| {
-            at.elapsed() >= RETRY_AFTER || self.room() - room > i128::from(self.usage.margin() / 4)
-        };
-        self.usage.store.volume_bytes > 0
-            && self.usage.should_reclaim(self.was_short)
-            && self.failure.is_none_or(may_fit_now)
-    }
-
-    fn reclaim(&self, requests: Vec<oneshot::Sender<bool>>) -> BoxFuture<'static, Attempt> {
-        let (consensus, room, state) = (self.consensus.clone(), self.room(), self.usage.state);
+    /// Begins an attempt if one is due or requested, and its snapshot fits.
+    fn reclaim(
+        &self,
+        is_due: bool,
+        requests: Vec<oneshot::Sender<bool>>,
+    ) -> Option<BoxFuture<'static, Attempt>> {
+        let is_wanted = is_due || !requests.is_empty();
+        if !is_wanted || !snapshot_fits(&self.account.store, self.account.next_snapshot) {
+            respond(requests, false);
+            return None;
+        }
         // Each chunk is an open file, so repeated failures must not add any.
-        let log = match self.failure.is_some() && requests.is_empty() {
+        let log = match self.failed_at.is_some() && requests.is_empty() {
             true => LogRewrite::ClosedChunks,
             false => LogRewrite::Whole,
         };
-        Box::pin(async move {
+        let consensus = self.consensus.clone();
+        Some(Box::pin(async move {
             let result = consensus.rewrite_files(log).await;
-            Attempt {
-                room,
-                state,
-                result,
-                requests,
-            }
-        })
+            Attempt { result, requests }
+        }))
     }
 
     fn record(&mut self, attempt: Attempt) {
         match &attempt.result {
             Ok(()) => {
-                (self.state_max, self.failure) = (attempt.state, None);
-                // Data may have been deleted after the snapshot began.
-                self.was_short = self.consensus.disk.is_short();
+                let disk = &self.consensus.disk;
+                let verdict = disk.verdict().map(|verdict| Arc::new(verdict.after_reclaim()));
+                disk.verdict.store(verdict);
+                self.failed_at = None;
             }
             Err(error) => {
                 tracing::warn!(
                     error = format_error_chain(error),
                     "could not reclaim disk space; retrying later"
                 );
-                self.failure = Some((Instant::now(), attempt.room));
+                self.failed_at = Some(Instant::now());
             }
         }
-        for request in attempt.requests {
-            let _ = request.send(attempt.result.is_ok());
-        }
+        respond(attempt.requests, attempt.result.is_ok());
+    }
+}
+
+fn respond(requests: Vec<oneshot::Sender<bool>>, has_reclaimed: bool) {
+    for request in requests {
+        let _ = request.send(has_reclaimed);
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
+use openraft::EntryPayload;
 use openraft::errors::Fatal;
 use openraft::raft::AppendEntriesRequest;
 use quorate_types::{BootId, NodeId};
@@ -24,6 +25,7 @@ use super::raft::types::{TypeConfig, Vote, leader_term_of};
 use super::raft::workarounds::heartbeats;
 use super::transport::caller::Caller;
 use super::transport::{convert, snapshot, wire};
+use crate::state::disk_space::DiskGauge;
 
 impl Consensus {
     pub(crate) fn receive_appends(
@@ -43,7 +45,7 @@ impl Consensus {
             connection,
         );
         let (raft, store) = (self.raft.clone(), Arc::clone(&self.store));
-        let applied_state = self.applied_state.clone();
+        let (applied_state, disk) = (self.applied_state.clone(), Arc::clone(&self.disk));
         // The first request shows whether the stream carries heartbeats or entries.
         let responses = Box::pin(requests.fuse()).into_future().map(move |(first, rest)| {
             let is_heartbeat = first.as_ref().is_some_and(|first| first.is_heartbeat);
@@ -53,7 +55,8 @@ impl Consensus {
                     .map_ok(|result| convert::to_append_result(result, false))
                     .boxed();
             }
-            raft.stream_append(requests)
+            let requests = requests.then(move |request| wait_for_disk_space(Arc::clone(&disk), request));
+            raft.stream_append(requests.boxed())
                 .map_ok(move |result| convert::to_append_result(result, applied_state.commit_can_wait()))
                 .boxed()
         });
@@ -203,6 +206,23 @@ impl Consensus {
 
 fn stopped(fatal: Fatal<TypeConfig>) -> Status {
     Status::unavailable(format!("this replica has stopped: {fatal}"))
+}
+
+/// Delays commands that would take the room of a snapshot. The leader's heartbeats come on another stream.
+async fn wait_for_disk_space(
+    disk: Arc<DiskGauge>,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> AppendEntriesRequest<TypeConfig> {
+    let sizes = request.entries.iter().map(|entry| match &entry.payload {
+        EntryPayload::Normal(command) => command.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    });
+    let bytes: usize = sizes.sum();
+    if bytes > 0 {
+        disk.wait_until_log_may_grow().await;
+        disk.count_log_growth(bytes);
+    }
+    request
 }
 
 struct Append {

@@ -117,6 +117,7 @@ impl ConsensusSetup<'_> {
             self.faults.clone(),
         );
         let (chunk_ends, last_term_change) = (state.chunk_ends(), state.last_term_change());
+        let disk = Arc::clone(&state.disk);
         let raft_fault = |why: String| Fault::Raft { why };
         let config = config(self.identity.cluster, self.timing, self.snapshot);
         let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
@@ -152,7 +153,6 @@ impl ConsensusSetup<'_> {
             tasks.stop_token(),
         ));
 
-        let disk = Arc::new(DiskGauge::default());
         let health = Arc::new(self.health_table(raft.clone(), Arc::clone(&disk)));
         let (transfers, transfer_task) = TransferTask::new(
             me,

@@ -61,6 +61,21 @@ impl<T> BatchReceiver<T> {
         batch
     }
 
+    /// Like [`Self::next`], but the batch ends with the first request for which `has_room_after` is false.
+    pub(crate) async fn next_while(&mut self, mut has_room_after: impl FnMut(&T) -> bool) -> Vec<T> {
+        let mut batch = self.next_up_to(1).await;
+        let mut waiting = self.0.len();
+        batch.reserve(waiting);
+        while batch.last().is_some_and(&mut has_room_after)
+            && waiting > 0
+            && let Ok(request) = self.0.try_recv()
+        {
+            batch.push(request);
+            waiting -= 1;
+        }
+        batch
+    }
+
     /// Appends the queued requests to a batch that is about to be retried.
     pub(crate) fn drain_into(&mut self, batch: &mut Vec<T>) {
         let waiting = self.0.len();
@@ -81,7 +96,11 @@ mod tests {
         assert_eq!(batches.next().now_or_never(), None);
         (1..=20).for_each(|request| queue.push(request).unwrap());
         assert_eq!(batches.next_up_to(3).now_or_never(), Some(vec![1, 2, 3]));
-        assert_eq!(batches.next().now_or_never(), Some((4..=20).collect()));
+        assert_eq!(
+            batches.next_while(|last| *last < 5).now_or_never(),
+            Some(vec![4, 5])
+        );
+        assert_eq!(batches.next().now_or_never(), Some((6..=20).collect()));
         queue.push(21).unwrap();
         let mut batch = batches
             .next()

@@ -1,9 +1,9 @@
 //! Appends commands to the log in the order in which they arrived, and returns their outcomes.
 //!
 //! Proposals go to Raft in batches ([`super::batcher`]). They are delayed, at most until their deadline,
-//! during an election, while a new leader waits for its first acknowledgement, and while the feature level
-//! (the commands that all members support) is too low to serve. A batch is submitted only after Raft has
-//! appended the one before it, so a delayed proposal is never overtaken.
+//! during an election, while a new leader waits for its first acknowledgement, while a snapshot needs the last
+//! free disk space, and while the feature level (the commands that all members support) is too low to serve.
+//! A batch is submitted only after Raft has appended the one before it, so a delayed proposal is never overtaken.
 //!
 //! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same
 //! request id.
@@ -248,8 +248,10 @@ impl ProposerTask {
             let is_held = !self.applied_state.can_serve();
             let redirect = is_held.then(|| self.redirect()).flatten();
             let takes_proposals = has_capacity && (!is_held || redirect.is_some());
+            let disk = &self.consensus.disk;
+            let awaits_disk = !disk.log_may_grow() && self.leadership.borrow().is_me;
             let batch = tokio::select! {
-                batch = self.queue.next(), if takes_proposals => match &redirect {
+                batch = next_batch(&mut self.queue, disk, awaits_disk), if takes_proposals => match &redirect {
                     None => batch,
                     Some(redirect) => {
                         fail(batch, redirect);
@@ -258,7 +260,7 @@ impl ProposerTask {
                 },
                 batch = self.bypass_queue.next(), if has_capacity => batch,
                 Ok(()) = feature_level.changed(), if is_held => continue,
-                Ok(()) = self.leadership.changed(), if is_held || !has_capacity => continue,
+                Ok(()) = self.leadership.changed(), if is_held || !has_capacity || awaits_disk => continue,
                 Some(()) = batches.next() => continue,
                 () = stop.cancelled() => return,
             };
@@ -325,6 +327,20 @@ impl ProposerTask {
         let leader = leadership.leader.as_ref()?;
         (leader.node != self.consensus.me).then(|| Unavailable::not_leader(&leadership))
     }
+}
+
+/// Takes no more proposals than the disk has room for beside the next snapshot. Cancel-safe.
+async fn next_batch(
+    queue: &mut BatchReceiver<QueuedProposal>,
+    disk: &DiskGauge,
+    awaits_disk: bool,
+) -> Vec<QueuedProposal> {
+    if awaits_disk {
+        disk.wait_until_log_may_grow().await;
+    }
+    queue
+        .next_while(|queued| disk.count_log_growth(queued.entry.len()))
+        .await
 }
 
 fn fail(batch: Vec<QueuedProposal>, why: &Unavailable) {

@@ -291,7 +291,7 @@ groups:
           summary: A replica's volume is running out of space
           description: >-
             {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) has {{ $value | humanize1024 }}B free.
-            Free space there, grow the volume, or delete data and compact.
+            Free space there, or grow the volume. quorate status says whether deleting data helps.
 
       - alert: QuorateDiskAlarm
         expr: max by (job, namespace) (quorate_disk_alarm) == 1
@@ -302,7 +302,7 @@ groups:
           summary: No majority of the replicas has disk space, so new data is rejected
           description: >-
             {{ $labels.job }} {{ $labels.namespace }} rejects writes that add data. Free space on the replicas' volumes,
-            grow them, or delete data and compact.
+            or grow them. quorate status says whether deleting data helps.
 
       - alert: QuorateSharedLimitNear
         expr: max by (job, namespace, limit) (quorate_shared_limit_used_ratio) >= 0.8

@@ -29,6 +29,8 @@ use crate::state::applied::AppliedState;
 use crate::state::blocking::{BlockingPace, run_blocking};
 use crate::state::deletes::DeleteCount;
 use crate::state::digests::Digests;
+use crate::state::disk_space::DiskGauge;
+use crate::state::disk_space::account::snapshot_fits;
 
 /// The most entries that are applied before readers see the new state. A restart applies many thousands;
 /// readers need not see each step.
@@ -61,6 +63,7 @@ pub(crate) struct StateMachine {
     busy: Duration,
     blocking_pace: BlockingPace,
     adopted: Option<SnapshotBuilder>,
+    pub(crate) disk: Arc<DiskGauge>,
 }
 
 impl StateMachine {
@@ -88,6 +91,7 @@ impl StateMachine {
             busy: Duration::ZERO,
             blocking_pace: BlockingPace::default(),
             adopted: None,
+            disk: Arc::default(),
         }
     }
 
@@ -306,6 +310,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             applied: self.applied,
             membership: self.membership.clone(),
             store: Arc::clone(&self.store),
+            disk: Arc::clone(&self.disk),
         }
     }
 
@@ -362,6 +367,7 @@ pub(crate) struct SnapshotBuilder {
     applied: Option<LogId>,
     membership: StoredMembership,
     store: Arc<dyn Store>,
+    disk: Arc<DiskGauge>,
 }
 
 impl SnapshotBuilder {
@@ -374,6 +380,11 @@ impl SnapshotBuilder {
         let Some(image) = self.image.take() else {
             return Ok(());
         };
+        let bytes = image.estimated_snapshot_bytes();
+        let _running = self.disk.begin_snapshot(bytes).await;
+        if !snapshot_fits(&self.store.stats(), bytes) {
+            return Err(SnapshotError::NoRoom { bytes }.into());
+        }
         let meta = quorate_store::SnapshotMeta {
             last: self.applied.as_ref().map(types::position),
             membership_position: self.membership.log_id().as_ref().map(types::position),
