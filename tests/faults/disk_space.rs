@@ -2,7 +2,6 @@
 //! lost, and writes resume by themselves once there is room.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -10,7 +9,7 @@ use quorate_api::etcdserverpb::{
     AlarmRequest, CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest,
 };
 use quorate_client::{Client, v1};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Request, Status};
 
 use crate::Test;
@@ -49,10 +48,37 @@ pub(crate) const LOOP_DEVICE_TESTS: &[Test] = &[
     }),
 ];
 
+pub(crate) const XFS_AND_BTRFS_TESTS: &[Test] = &[
+    ("another_file_fills_the_leaders_volume_on_xfs", || {
+        file_fills_one(Volume::xfs)
+    }),
+    ("another_file_fills_all_volumes_on_xfs", || {
+        file_fills_all(Volume::xfs)
+    }),
+    ("puts_fill_the_leaders_volume_on_xfs", || {
+        puts_fill_one(Volume::xfs)
+    }),
+    ("puts_fill_all_volumes_on_xfs", || puts_fill_all(Volume::xfs)),
+    ("a_snapshot_does_not_fit_in_a_catch_up_on_xfs", || {
+        catch_up(Volume::xfs)
+    }),
+    ("another_file_fills_the_leaders_volume_on_btrfs", || {
+        file_fills_one(Volume::btrfs)
+    }),
+    ("another_file_fills_all_volumes_on_btrfs", || {
+        file_fills_all(Volume::btrfs)
+    }),
+    ("puts_fill_the_leaders_volume_on_btrfs", || {
+        puts_fill_one(Volume::btrfs)
+    }),
+    ("puts_fill_all_volumes_on_btrfs", || puts_fill_all(Volume::btrfs)),
+    ("a_snapshot_does_not_fit_in_a_catch_up_on_btrfs", || {
+        catch_up(Volume::btrfs)
+    }),
+];
+
 const SMALL: usize = 100;
 const LARGE: usize = 128 * 1024;
-/// Keeps large puts below the rate at which they would outrun the margin of these small volumes.
-const PAUSE: Duration = Duration::from_millis(20);
 
 /// Puts numbered keys, and remembers which were acknowledged.
 struct Writer<'a> {
@@ -80,7 +106,6 @@ impl<'a> Writer<'a> {
         };
         KvClient::new(self.cluster.channel(host)).put(request).await?;
         self.acknowledged.insert(key);
-        sleep(PAUSE).await;
         Ok(())
     }
 

@@ -14,6 +14,7 @@ mod liveness;
 mod own_user;
 mod partition;
 mod proxy;
+mod smallest_volume;
 mod stateful_set;
 mod support;
 mod virtual_ip;
@@ -31,6 +32,9 @@ fn main() -> ExitCode {
     arguments.test_threads = Some(1);
     let netns_skip_reason = quorate_testkit::netns::unavailable();
     let loop_device_skip_reason = netns_skip_reason.clone().or_else(device::skip_reason);
+    let xfs_and_btrfs_skip_reason = netns_skip_reason
+        .clone()
+        .or_else(device::xfs_and_btrfs_skip_reason);
     let netns_tests = [
         partition::TESTS,
         proxy::TESTS,
@@ -44,9 +48,23 @@ fn main() -> ExitCode {
     .concat();
     let mut trials = trials(&netns_tests, "root, ip, iptables and nsenter", netns_skip_reason);
     trials.extend(self::trials(
-        &[disk::LOOP_DEVICE_TESTS, disk_space::LOOP_DEVICE_TESTS].concat(),
+        &[
+            disk::LOOP_DEVICE_TESTS,
+            disk_space::LOOP_DEVICE_TESTS,
+            smallest_volume::LOOP_DEVICE_TESTS,
+        ]
+        .concat(),
         "root, network namespaces, and ext4 on loop devices",
         loop_device_skip_reason,
+    ));
+    trials.extend(self::trials(
+        &[
+            disk_space::XFS_AND_BTRFS_TESTS,
+            smallest_volume::XFS_AND_BTRFS_TESTS,
+        ]
+        .concat(),
+        "root, network namespaces, and XFS and btrfs on loop devices",
+        xfs_and_btrfs_skip_reason,
     ));
     libtest_mimic::run(&arguments, trials).exit_code()
 }

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 
 use quorate_testkit::netns::NetnsConfig;
 use quorate_testkit::tmpfs::Tmpfs;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::device::LoopDevice;
+use crate::device::{LoopDevice, XFS_AND_BTRFS_MIB_MIN};
 
 pub(crate) enum Volume {
     Tmpfs(Tmpfs),
-    Ext4(LoopDevice),
+    Device(LoopDevice),
 }
 
 impl Volume {
@@ -20,13 +21,23 @@ impl Volume {
     }
 
     pub(crate) fn ext4(mib: u32) -> Self {
-        Self::Ext4(LoopDevice::new(mib.into()).unwrap())
+        Self::Device(LoopDevice::new(mib.into()).unwrap())
+    }
+
+    /// It has at least [`XFS_AND_BTRFS_MIB_MIN`].
+    pub(crate) fn xfs(mib: u32) -> Self {
+        Self::Device(LoopDevice::format("xfs", XFS_AND_BTRFS_MIB_MIN.max(mib.into()), &[]).unwrap())
+    }
+
+    /// It has at least [`XFS_AND_BTRFS_MIB_MIN`].
+    pub(crate) fn btrfs(mib: u32) -> Self {
+        Self::Device(LoopDevice::format("btrfs", XFS_AND_BTRFS_MIB_MIN.max(mib.into()), &[]).unwrap())
     }
 
     fn path(&self, name: &str) -> PathBuf {
         match self {
             Self::Tmpfs(tmpfs) => tmpfs.path().join(name),
-            Self::Ext4(device) => device.path().join(name),
+            Self::Device(device) => device.path().join(name),
         }
     }
 
@@ -43,17 +54,36 @@ impl Volume {
             let error = std::iter::repeat_with(|| file.write_all(&block)).find_map(Result::err);
             assert_eq!(error.unwrap().kind(), ErrorKind::StorageFull);
         }
-        fs::remove_file(self.path("spare")).unwrap();
+        drop(space_to_leave);
+        self.remove("spare");
+    }
+
+    /// Leaves `mib` MiB available. Unlike [`Self::fill_except`], it never takes more, even for a moment.
+    pub(crate) fn fill_to(&self, mib: u64) {
+        let size = statvfs(self.path("")).unwrap();
+        let bytes = size.f_bavail * size.f_frsize - (mib << 20);
+        let filler = File::create_new(self.path("filler")).unwrap();
+        fallocate(&filler, FallocateFlags::empty(), 0, bytes).unwrap();
+    }
+
+    fn remove(&self, name: &str) {
+        fs::remove_file(self.path(name)).unwrap();
+        if let Self::Device(device) = self {
+            device.sync();
+        }
     }
 
     pub(crate) fn free(&self) {
-        fs::remove_file(self.path("filler")).unwrap();
+        self.remove("filler");
     }
 
     /// The size of the replica's log and snapshots.
     pub(crate) fn data_bytes(&self) -> u64 {
-        let directories = ["data/log", "data/snapshots"].map(|name| fs::read_dir(self.path(name)).unwrap());
-        let files = directories.into_iter().flatten().flatten();
+        self.bytes_in("data/log") + self.bytes_in("data/snapshots")
+    }
+
+    pub(crate) fn bytes_in(&self, directory: &str) -> u64 {
+        let files = fs::read_dir(self.path(directory)).unwrap().flatten();
         files
             .filter_map(|file| file.metadata().ok())
             .map(|file| file.len())
