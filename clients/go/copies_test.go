@@ -19,7 +19,7 @@ type copyTest struct {
 	mayEnd  chan struct{}
 }
 
-func newCopyTest(t *testing.T, strict bool) *copyTest {
+func newCopyTest(t *testing.T, hasDeadline bool) *copyTest {
 	c := &copyTest{T: t, started: make(chan ItemCopy, 8), mayEnd: make(chan struct{})}
 	handler := CopyHandler(func(ctx context.Context, item ItemCopy) error {
 		c.started <- item
@@ -27,7 +27,7 @@ func newCopyTest(t *testing.T, strict bool) *copyTest {
 		<-c.mayEnd
 		return nil
 	})
-	c.runTable = newRunTable(context.Background(), handler.run, Worker{Strict: strict, Logger: slog.Default(), prepares: true})
+	c.runTable = newRunTable(context.Background(), handler.run, Worker{AllowOverlap: !hasDeadline, Logger: slog.Default(), prepares: true})
 	t.Cleanup(func() {
 		close(c.mayEnd)
 		equal(t, c.stopAll(), nil)

@@ -154,7 +154,8 @@ func (d *dialer) newClient(ctx context.Context) (*grpc.ClientConn, error) {
 }
 
 func (c *connection) openWatch(ctx context.Context) (err error) {
-	ctx, c.stopReports = context.WithCancel(metadata.AppendToOutgoingContext(ctx, "quorate-process", processID))
+	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID, "quorate-dialled-bin", c.address)
+	ctx, c.stopReports = context.WithCancel(ctx)
 	c.reports, err = c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, watchTopologyMethod)
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ type HandlerTest struct{ run *run }
 
 // StartHandlerTest starts the handler with this copy.
 func StartHandlerTest(item ItemCopy, handler CopyHandler) *HandlerTest {
-	table := newRunTable(context.Background(), handler.run, Worker{Logger: slog.Default(), prepares: true})
+	table := newRunTable(context.Background(), handler.run, Worker{AllowOverlap: true, Logger: slog.Default(), prepares: true})
 	table.mu.Lock()
 	defer table.mu.Unlock()
 	return &HandlerTest{table.startCopy(&wire.RunOrder{Key: item.Key, Weight: item.Weight}, item.Payload)}

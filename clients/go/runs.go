@@ -107,10 +107,12 @@ type runTable struct {
 	handler      Handler
 	log          *slog.Logger
 	changed      chan struct{}
-	strict       bool
+	hasDeadline  bool
 	prepares     bool
 	stopTimeout  time.Duration
 	endedOrStuck chan struct{}
+	// Called when a run is stuck whose item the cluster may have given to another worker.
+	endSession func()
 
 	mu         sync.Mutex
 	runs       map[runID]*run
@@ -120,7 +122,9 @@ type runTable struct {
 	// The number of runs whose handlers have not ended, and those of them that were cancelled too long ago.
 	running int
 	stuck   map[*run]struct{}
-	// Only a strict worker has these.
+	// Set while stopAll waits for stuck handlers too.
+	waitsForStuck bool
+	// A worker that allows an overlap lacks these.
 	deadline time.Time
 	expiry   *time.Timer
 	// Runs that start, or get their tokens, with the next renewal. Giving them back would put more orders ahead of that renewal.
@@ -129,7 +133,8 @@ type runTable struct {
 
 func newRunTable(ctx context.Context, handler Handler, w Worker) *runTable {
 	t := &runTable{
-		handler: handler, log: w.Logger, strict: w.Strict, prepares: w.prepares, stopTimeout: w.StopTimeout,
+		handler: handler, log: w.Logger, hasDeadline: !w.AllowOverlap, prepares: w.prepares,
+		stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0, endSession: func() {},
 		changed: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
 		runs: map[runID]*run{}, newest: map[string]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
 	}
@@ -147,6 +152,7 @@ func (t *runTable) obey(order *wire.RunOrder) {
 	case r != nil && order.Action == wire.RunOrder_ACTION_FORGET:
 		t.stop(r)
 		delete(t.runs, id)
+		t.endIfLostAndStuck(r)
 	case r != nil && order.Action == wire.RunOrder_ACTION_STOP:
 		t.stop(r)
 	case r == nil && t.prepares && t.ctx.Err() == nil && order.Action != wire.RunOrder_ACTION_STOP:
@@ -162,7 +168,7 @@ func (t *runTable) obey(order *wire.RunOrder) {
 	}
 }
 
-// The callers of add, stop, startDeferred, expired and stuckKeys hold the lock.
+// The callers of add, stop, startDeferred, expired, endIfLostAndStuck and stuckKeys hold the lock.
 func (t *runTable) add(order *wire.RunOrder) *run {
 	r := &run{runID: runID{order.Key, order.Token}, table: t, state: wire.RunReport_STATE_STARTED, ended: make(chan struct{})}
 	r.ctx, r.cancel = context.WithCancel(t.ctx)
@@ -245,8 +251,23 @@ func (t *runTable) watchStop(r *run) {
 	defer t.mu.Unlock()
 	if r.state < wire.RunReport_STATE_STOPPED {
 		t.stuck[r] = struct{}{}
+		t.endIfLostAndStuck(r)
 		notify(t.endedOrStuck)
 	}
+}
+
+func (t *runTable) endIfLostAndStuck(r *run) {
+	if _, isStuck := t.stuck[r]; isStuck && !r.isCopy && t.runs[r.runID] != r {
+		t.endSession()
+	}
+}
+
+// giveUpOnStuck makes stopAll fail once only stuck handlers remain, because their items may have new owners.
+func (t *runTable) giveUpOnStuck() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.waitsForStuck = false
+	notify(t.endedOrStuck)
 }
 
 func (t *runTable) stuckKeys() (keys []string) {
@@ -294,7 +315,7 @@ func (t *runTable) extend(deadline time.Time) {
 }
 
 func (t *runTable) expired() bool {
-	return t.strict && !time.Now().Before(t.deadline)
+	return t.hasDeadline && !time.Now().Before(t.deadline)
 }
 
 func (t *runTable) expire() {
@@ -319,7 +340,7 @@ func (t *runTable) stopAll() error {
 		t.stop(r)
 	}
 	for t.running > 0 {
-		if t.running == len(t.stuck) && t.stopTimeout > 0 {
+		if t.running == len(t.stuck) && !t.waitsForStuck {
 			return fmt.Errorf("%w: %q", ErrStopTimeout, t.stuckKeys())
 		}
 		t.mu.Unlock()

@@ -161,7 +161,7 @@ func (s *session) isUrgent() bool {
 
 // pause spreads the resumes at a new leader. It returns how long that leader may then still be busy with the others.
 func (s *session) pause(ctx context.Context, streamEndedAt time.Time) time.Duration {
-	// A pause would use up the deadline.
+	// A strict worker keeps all the time until its deadline for itself.
 	if s.Strict {
 		return 0
 	}

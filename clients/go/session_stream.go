@@ -110,6 +110,9 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 
 func (s *sessionStream) open(ctx context.Context) (grpc.ClientStream, error) {
 	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID, "quorate-digest", "1")
+	if !s.AllowOverlap {
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-deadline", "1")
+	}
 	if s.prepares {
 		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-prepares", "1", "quorate-reports-takeover", "1")
 	}
@@ -147,7 +150,7 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
 	if s.overdue.Stop(); len(s.pending) > 0 {
 		s.overdue.Reset(probeAfter)
 	}
-	if s.Strict {
+	if !s.AllowOverlap {
 		s.runs.extend(sentAt.Add(s.TTL * 2 / 3))
 	}
 	s.warning.Reset(s.TTL/keepaliveDivisor + warningInterval)

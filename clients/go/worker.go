@@ -20,10 +20,13 @@ type Worker struct {
 	Pool string
 	// Name is unique in the pool: a worker fences its predecessor of the same name.
 	Name string
-	// Strict cancels all handlers after two thirds of the TTL without a renewal, and keeps their items from moving for the
-	// whole TTL. If handlers return within the last third, two workers never run one item at once.
+	// Strict makes the items of a lost worker wait for the whole TTL, also if its closed connections suggest a crash.
 	Strict bool
-	// TTL is how long the session lasts without a renewal: 1 s to 24 h, and 10 s by default.
+	// AllowOverlap lets the handlers run on while the session is not renewed, as in an outage of the cluster. An item can
+	// then run on two workers for any length of time, so check its token at each write.
+	AllowOverlap bool
+	// TTL is how long the session lasts without a renewal: 1 s to 24 h, and 10 s by default. The worker cancels all
+	// handlers after two thirds of it, and so before their items can move.
 	TTL time.Duration
 	// Capacity is this worker's share of the weight, relative to other workers. The default is 1.
 	Capacity uint64
@@ -33,8 +36,9 @@ type Worker struct {
 	DrainTimeout time.Duration
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
-	// StopTimeout limits how long a worker that leaves or has lost its session waits for a handler, counted from the end of
-	// the handler's context. Run then returns [ErrStopTimeout]. The item is never reported as stopped. Zero means no limit.
+	// StopTimeout is how long a handler may take to return once its context has ended. After that, Run returns
+	// [ErrStopTimeout] if the worker has lost the item or is leaving. The item is never reported as stopped. Zero means
+	// 30 s for a lost item, and no limit for a worker that leaves.
 	StopTimeout time.Duration
 	// Monitor, if set, shows this worker's state.
 	Monitor *Monitor
@@ -54,6 +58,9 @@ func (w Worker) Run(ctx context.Context, conn *Conn, handler Handler) error {
 	}
 	if w.StopTimeout < 0 {
 		return fmt.Errorf("the stop timeout must not be negative, but is %v", w.StopTimeout)
+	}
+	if w.Strict && w.AllowOverlap {
+		return errors.New("a strict worker cannot allow an overlap")
 	}
 	w.Logger = cmp.Or(w.Logger, slog.Default()).With("pool", w.Pool, "worker", w.Name)
 	for ctx.Err() == nil {
@@ -76,20 +83,22 @@ func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (er
 		drained: make(chan struct{}, 1),
 		close:   make(chan struct{}),
 	}
+	s.runs.endSession = end
 	if w.Monitor != nil {
 		w.Monitor.session.Store(s)
 	}
 	ended := make(chan struct{})
 	go func() {
 		err = s.keep(alive)
+		if err == nil && alive.Err() == nil && ctx.Err() == nil {
+			w.Logger.Warn("the session expired, or another worker has this name; stopping all items")
+		}
 		end()
+		s.runs.giveUpOnStuck()
 		close(ended)
 	}()
 	select {
 	case <-ended:
-		if err == nil {
-			w.Logger.Warn("the session expired, or another worker has this name; stopping all items")
-		}
 	case <-ctx.Done():
 		if s.opened.Load() != nil {
 			sleep(alive, w.DrainTimeout, s.drained)

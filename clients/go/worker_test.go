@@ -97,8 +97,37 @@ func TestAFencedWorkerGivesUpOnAStuckHandler(t *testing.T) {
 	equal(t, errors.Is(<-s.result, ErrStopTimeout), true)
 }
 
-func TestAStrictWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {
-	runs := newRunTable(context.Background(), new(scripted).handle, Worker{Strict: true, Logger: slog.Default()})
+func TestAStuckHandlerEndsTheWorkerOnlyOnceItsItemIsLost(t *testing.T) {
+	s := newScripted(t, Worker{TTL: time.Hour, StopTimeout: time.Millisecond})
+	defer close(s.unstick)
+	s.order(wire.RunOrder_ACTION_RUN, "stuck")
+	s.order(wire.RunOrder_ACTION_STOP, "stuck")
+	s.awaitState(WorkerState{Connected: true, Running: 1, Stuck: []string{"stuck"}})
+	equal(t, len(s.result), 0)
+	s.order(wire.RunOrder_ACTION_FORGET, "stuck")
+	equal(t, errors.Is(<-s.result, ErrStopTimeout), true)
+}
+
+func TestWithoutAStopTimeoutOnlyALostSessionEndsTheWaitForAStuckHandler(t *testing.T) {
+	s := &scripted{unstick: make(chan struct{})}
+	defer close(s.unstick)
+	runs := newRunTable(context.Background(), s.handle, Worker{AllowOverlap: true, Logger: slog.Default()})
+	runs.stopTimeout = time.Millisecond
+	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: "stuck"})
+	stopped := make(chan error, 1)
+	go func() { stopped <- runs.stopAll() }()
+	time.Sleep(50 * time.Millisecond)
+	equal(t, len(stopped), 0)
+	runs.giveUpOnStuck()
+	equal(t, errors.Is(<-stopped, ErrStopTimeout), true)
+}
+
+func TestAStrictWorkerCannotAllowAnOverlap(t *testing.T) {
+	equal(t, Worker{Strict: true, AllowOverlap: true}.Run(context.Background(), nil, nil) != nil, true)
+}
+
+func TestAWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {
+	runs := newRunTable(context.Background(), new(scripted).handle, Worker{Logger: slog.Default()})
 	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: "a"})
 	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: "b"})
 	runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_STOP, Key: "b"})
