@@ -11,7 +11,7 @@ from quorate_worker.copies import CopyTable, as_item_handler
 class Worker:
     def __init__(self):
         self.started, self.may_end = asyncio.Queue(), asyncio.Event()
-        self.runs = CopyTable(as_item_handler(self._handle), lambda: None, strict=True, stop_timeout=None)
+        self.runs = CopyTable(as_item_handler(self._handle), lambda: None, ttl=600, stop_timeout=None)
 
     def renew(self, seconds=600):
         self.runs.extend(asyncio.get_running_loop().time() + seconds)

@@ -100,10 +100,31 @@ async def test_a_fenced_worker_gives_up_on_a_stuck_handler(fake, channel):
     assert raised.value.keys == ("stuck",)
 
 
-def test_without_a_stop_timeout_a_stuck_handler_is_logged_and_awaited(caplog):
+@with_channel()
+async def test_a_stuck_handler_ends_the_worker_only_once_its_item_is_lost(fake, channel):
+    for loss in ({"order": RunOrder(action="ACTION_FORGET", key="stuck", token=1)}, {"closed": {"why": "WHY_FENCED"}}):
+        worker = PoolWorker(channel, "p", "w", ttl=600)
+        running = asyncio.create_task(worker.run(Handler()))
+        leader = await Leader().accept(fake)
+        await leader.order("RUN", "stuck")
+        await leader.expect("READY", "stuck")
+        worker._session.runs.stuck_after = 0.01
+        worker._session.runs._expire()
+        assert not (await asyncio.wait([running], timeout=0.1))[0] and worker.state.stuck
+        await leader.send(**loss)
+        with pytest.raises(StopTimeout):
+            await running
+
+
+def test_a_strict_worker_cannot_allow_an_overlap():
+    with pytest.raises(ValueError, match="overlap"):
+        PoolWorker(None, "p", "w", strict=True, allow_overlap=True)
+
+
+def test_without_a_stop_timeout_a_worker_that_leaves_logs_and_awaits_a_stuck_handler(caplog):
     async def test():
-        runs = RunTable(handler := Handler(), lambda: None, strict=False, stop_timeout=None)
-        runs.stuck_after = 0
+        runs = RunTable(handler := Handler(), lambda: None, ttl=None, stop_timeout=None)
+        runs.stuck_after = 0.01
         runs.obey(RunOrder(action="ACTION_RUN", key="stuck"))
         await until(runs.next_report)
         stopping = asyncio.create_task(runs.stop_all())
@@ -185,9 +206,9 @@ async def test_a_worker_outlasts_a_channel_that_closes_under_it(fake, channel):
         assert (await Leader().accept(fake)).resumes == 1
 
 
-def test_a_strict_worker_starts_late_orders_only_after_a_timely_renewal():
+def test_a_worker_starts_late_orders_only_after_a_timely_renewal():
     async def test():
-        runs, now = RunTable(Handler(), lambda: None, strict=True, stop_timeout=None), asyncio.get_running_loop().time()
+        runs, now = RunTable(Handler(), lambda: None, ttl=600, stop_timeout=None), asyncio.get_running_loop().time()
         for action, key in [("RUN", "a"), ("RUN", "b"), ("STOP", "b")]:
             runs.obey(RunOrder(action=f"ACTION_{action}", key=key))
         runs.extend(now)

@@ -18,6 +18,11 @@ class ItemCopy:
     weight: int
     _run: "CopyRun | None" = field(default=None, repr=False, compare=False)
 
+    @property
+    def is_cancelled(self) -> bool:
+        """Like `Item.is_cancelled`."""
+        return bool(self._run and self._run.is_cancelled)
+
     def loading(self) -> None:
         """Reports progress, from any thread. Call it after each step of a long load, which otherwise counts as hung."""
         if self._run:
@@ -42,7 +47,7 @@ class CopyRun(Run):
     def __init__(self, order: RunOrder, table: RunTable, older: "list[CopyRun]") -> None:
         super().__init__(order, table)
         self.is_copy = True
-        self._older = [run._task for run in older if run._task]
+        self._older = [run._work.task for run in older if run._work]
         self._owned_or_ended = asyncio.Event()
         self._has_token = False
 
@@ -52,8 +57,8 @@ class CopyRun(Run):
     def grant(self) -> None:
         self._owned_or_ended.set()
 
-    def cancel(self) -> None:
-        super().cancel()
+    def cancel(self, is_lost: bool = False) -> None:
+        super().cancel(is_lost)
         self._owned_or_ended.set()
 
     async def ownership(self) -> Item:
@@ -72,7 +77,7 @@ class CopyRun(Run):
         while self._older:
             await asyncio.wait([self._older.pop()])
         await handler(ItemCopy(self.key, self._item.payload, self._item.weight, self))
-        if not self._has_token and not self._cancelled:
+        if not self._has_token and not self.is_cancelled:
             raise RuntimeError("the handler returned before it owned the item")
 
     def _ready_unless_loading(self) -> None:
@@ -97,9 +102,9 @@ class CopyTable(RunTable):
     """The runs of a worker that prepares. A run without a copy begins as one, and is promoted at once."""
 
     def __init__(
-        self, handler: ItemHandler, on_report: Callable[[], None], strict: bool, stop_timeout: float | None
+        self, handler: ItemHandler, on_report: Callable[[], None], ttl: float | None, stop_timeout: float | None
     ) -> None:
-        super().__init__(handler, on_report, strict, stop_timeout)
+        super().__init__(handler, on_report, ttl, stop_timeout)
         self._running_by_key: dict[str, list[CopyRun]] = {}
 
     def obey(self, order: RunOrder) -> None:

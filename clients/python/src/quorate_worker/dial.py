@@ -14,7 +14,7 @@ from quorate.v1.path_pb2_grpc import PathsStub
 from . import timers
 from .config import Tls
 from .errors import if_closed_raise
-from .headers import of_process
+from .headers import dialled, of_process
 
 # An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
 # may have a new address.
@@ -94,7 +94,7 @@ class Dialer:
         try:
             for _ in range(ATTEMPTS):
                 channel = self._channel()
-                attempts[asyncio.create_task(open_watch(channel))] = channel, self.direct
+                attempts[asyncio.create_task(open_watch(channel, dialled(self.address)))] = channel, self.direct
                 self.direct = not self.direct
                 done, _ = await asyncio.wait(attempts, timeout=ATTEMPT_INTERVAL_SECONDS, return_when="FIRST_COMPLETED")
                 for attempt in done:
@@ -122,7 +122,7 @@ class Dialer:
         return grpc.aio.insecure_channel(self.address, options)
 
 
-async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str]) -> Connection:
+async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str | bytes]) -> Connection:
     with if_closed_raise(ConnectionError):
         reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(), metadata=(of_process(), *metadata))
         first_report = await _read_report(reports)

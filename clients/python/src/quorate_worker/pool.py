@@ -32,14 +32,17 @@ class WorkerState:
 class PoolWorker:
     """`name` is unique in the pool: a worker fences its predecessor of the same name.
 
-    A `strict` worker cancels all handlers after two thirds of `ttl` seconds without a renewal, and its items do not
-    move for the whole TTL. If handlers end within the last third, two workers never run one item at once.
+    The worker cancels all handlers after two thirds of `ttl` seconds without a renewal, and so before its items can move.
+    With `allow_overlap` they run on, as in an outage of the cluster. An item can then run on two workers for any length
+    of time, so check its token at each write. The items of a `strict` worker wait for the whole TTL, also if its closed
+    connections suggest a crash.
 
     `capacity` is this worker's share of the weight, relative to other workers. `address` is listed with its items.
     `zone` is its failure domain, in at most 63 visible ASCII characters. Standbys avoid their owner's zone.
 
-    A worker that leaves or has lost its session waits for its handlers. With `stop_timeout`, each handler has that
-    many seconds from its cancellation, and then `run` raises `StopTimeout`. Its item is never reported as stopped.
+    A cancelled handler has `stop_timeout` seconds to end. After that, `run` raises `StopTimeout` if the worker has lost the
+    item or is leaving. The item is never reported as stopped. `None` means 30 s for a lost item, and no limit for a
+    worker that leaves.
     """
 
     def __init__(
@@ -49,6 +52,7 @@ class PoolWorker:
         name: str,
         *,
         strict: bool = False,
+        allow_overlap: bool = False,
         ttl: float = 10,
         capacity: int = 1,
         address: str = "",
@@ -59,6 +63,9 @@ class PoolWorker:
             raise ValueError(f"the TTL must be between 1 and 86400 seconds, not {ttl}")
         if stop_timeout is not None and not stop_timeout > 0:
             raise ValueError(f"the stop timeout must be positive or None, not {stop_timeout}")
+        if strict and allow_overlap:
+            raise ValueError("a strict worker cannot allow an overlap")
+        self._allow_overlap = allow_overlap
         self._channel, self._stop_timeout, self._zone = channel, stop_timeout, zone
         self._session: PoolSession | None = None
         self._opening = OpenPoolSession(
@@ -78,7 +85,8 @@ class PoolWorker:
         """Runs the handler in a task for each item, and cancels the task when the item is taken away.
 
         The item is released only when its task has ended. After an exception, the leader assigns the item again. A
-        handler that returns keeps its item.
+        handler that returns keeps its item. Clean up in a `finally` or `except` block: a handler that goes on after it
+        has caught its cancellation is cancelled again.
 
         The worker survives failovers, and opens a new session if it is fenced. It leaves the pool after `drain`, or at
         once if this call is cancelled. It raises `Rejected` if no retry can help.
@@ -95,7 +103,9 @@ class PoolWorker:
 
     async def _run(self, handler: ItemHandler, prepares: bool) -> None:
         while not self._drain_within.done():
-            self._session = PoolSession(self._opening, handler, self._stop_timeout, self._zone, prepares)
+            self._session = PoolSession(
+                self._opening, handler, self._stop_timeout, self._zone, prepares, self._allow_overlap
+            )
             await self._run_session(self._session)
             await asyncio.wait([self._drain_within], timeout=1)
 
@@ -107,13 +117,15 @@ class PoolWorker:
     async def _run_session(self, session: PoolSession) -> None:
         # In a task of its own, because the session must be renewed while the handlers stop.
         attached = asyncio.create_task(session.keep(self._channel))
+        attached.add_done_callback(lambda _: session.runs.on_session_end())
+        stuck = session.runs.lost_run_is_stuck
         try:
             try:
-                await first_of(attached, self._drain_within)
+                await first_of(attached, stuck, self._drain_within)
             finally:
                 session.drain()
-            if session.is_open and not attached.done():
-                await first_of(attached, session.drained, seconds=self._drain_within.result())
+            if session.is_open and not attached.done() and not stuck.done():
+                await first_of(attached, stuck, session.drained, seconds=self._drain_within.result())
             if attached.done():
                 attached.result()
                 log.warning("the session expired, or another worker has this name; stopping all items")

@@ -24,7 +24,7 @@ from .topology import Route, Topology
 from .waiting import first_of, jitter
 
 log = logging.getLogger(__name__)
-# gRPC takes several turns of the event loop to read one message. A strict worker that reads this many in a second
+# gRPC takes several turns of the event loop to read one message. A worker that reads this many in a second
 # gets its renewals in time.
 READS_PER_SECOND_MIN = 10
 
@@ -99,15 +99,22 @@ class Attachment:
 
 class PoolSession:
     def __init__(
-        self, opening: OpenPoolSession, handler: ItemHandler, stop_timeout: float | None, zone: str, prepares: bool
+        self,
+        opening: OpenPoolSession,
+        handler: ItemHandler,
+        stop_timeout: float | None,
+        zone: str,
+        prepares: bool,
+        allow_overlap: bool = False,
     ) -> None:
-        self.runs = (CopyTable if prepares else RunTable)(handler, self._wake_outbox, opening.strict, stop_timeout)
+        self._ttl, self._keeps_deadline = opening.ttl_ms / 1000, not allow_overlap
+        table = CopyTable if prepares else RunTable
+        self.runs = table(handler, self._wake_outbox, self._ttl if self._keeps_deadline else None, stop_timeout)
         self._headers: Headers = (("quorate-prepares", "1"), ("quorate-reports-takeover", "1")) if prepares else ()
         if zone:
             self._headers += (("quorate-zone-bin", zone.encode()),)
         self.drained: asyncio.Future[None] = asyncio.Future()
         self._opening = JoinPoolRequest(open=opening)
-        self._ttl = opening.ttl_ms / 1000
         # That of the last stream that has opened.
         self._outbox: Outbox | None = None
         # `drain` and `close`, which every later stream repeats.
@@ -169,10 +176,10 @@ class PoolSession:
         headers = (*headers, of_process(), ("quorate-digest", "1"), *self._headers)
         probe_after = await self._failover.pause(topology, route)
         window = 0
-        if self._opening.open.strict:
+        if self._keeps_deadline:
             # A renewal has half of the TTL before the deadline passes.
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
-            headers += (("quorate-order-window", str(window)),)
+            headers += (("quorate-deadline", "1"), ("quorate-order-window", str(window)))
         interval = self._ttl / timers.KEEPALIVE_DIVISOR
         outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, probe_after)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
@@ -245,7 +252,7 @@ class PoolSession:
 
     def _renewed(self, sent_at: float, resume_within_ms: int) -> None:
         self._failover.on_renewed(resume_within_ms)
-        if self._opening.open.strict:
+        if self._keeps_deadline:
             self.runs.extend(sent_at + self._ttl * 2 / 3)
 
     def _wake_outbox(self) -> None:

@@ -12,6 +12,7 @@ from functools import partial
 
 from quorate.v1.pool_pb2 import RunOrder, RunReport
 
+from .cancellation import CancellableTask
 from .errors import StopTimeout, describe_failure
 
 log = logging.getLogger(__name__)
@@ -31,6 +32,11 @@ class Item:
     # Higher than that of every earlier owner of the key. Pass it to whatever the handler writes to.
     token: int
     _run: "Run | None" = field(default=None, repr=False, compare=False)
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether the handler must stop. Check it in the threads and tasks that the handler has started."""
+        return bool(self._run and self._run.is_cancelled)
 
     def loading(self) -> None:
         """Reports progress. Call it within the first second, then after each step, and finally call `ready`."""
@@ -62,8 +68,8 @@ class Run:
         self._item = Item(order.key, order.payload, order.weight, order.token, self)
         self._table = table
         self._state, self._error = RunReport.STATE_STARTED, ""
-        self._task: asyncio.Task[None] | None = None
-        self._cancelled = False
+        self._work: CancellableTask | None = None
+        self.is_cancelled = False
         self._stuck_timer: asyncio.TimerHandle | None = None
 
     @property
@@ -72,25 +78,26 @@ class Run:
 
     @property
     def is_working(self) -> bool:
-        return bool(self._task and not self._task.done() and not self._cancelled)
+        return bool(self._work and not self._work.task.done() and not self.is_cancelled)
 
     def start(self, handler: ItemHandler) -> None:
-        if not self._cancelled:
+        if not self.is_cancelled:
             self._table.running.add(self)
-            self._task = asyncio.create_task(self._execute(handler))
+            self._work = CancellableTask(partial(self._execute, handler))
             # A callback, because a task that is cancelled before its first step runs none of its code.
-            self._task.add_done_callback(self._ended)
+            self._work.task.add_done_callback(self._ended)
 
-    def cancel(self) -> None:
-        # A second cancellation would interrupt the handler's cleanup.
-        if self._cancelled:
-            return
-        if not self._task:
-            self._cancelled, self._state = True, RunReport.STATE_STOPPED
-            self._table.report(self)
-        elif self._task.cancel():
-            self._cancelled = True
-            self._stuck_timer = self.loop.call_later(self._table.stuck_after, self._table.on_stuck, self)
+    def cancel(self, is_lost: bool = False) -> None:
+        """`is_lost` says that the next owner does not wait for this run."""
+        if not self._work:
+            if not self.is_cancelled:
+                self.is_cancelled, self._state = True, RunReport.STATE_STOPPED
+                self._table.report(self)
+        elif not self._work.task.done():
+            if not self.is_cancelled:
+                self.is_cancelled = True
+                self._stuck_timer = self.loop.call_later(self._table.stuck_after, self._table.on_stuck, self)
+            self._work.cancel(self._table.repeat_after(is_lost))
 
     def advance(self, state: RunReport.State.ValueType) -> None:
         if self.is_working and self._state != RunReport.STATE_READY:
@@ -107,7 +114,7 @@ class Run:
     async def _execute(self, handler: ItemHandler) -> None:
         self.loop.call_later(READY_AFTER_SECONDS, self._ready_unless_loading)
         await handler(self._item)
-        if not self._cancelled:
+        if not self.is_cancelled:
             self.advance(RunReport.STATE_READY)
             await asyncio.Future()
 
@@ -119,7 +126,7 @@ class Run:
         error = None if task.cancelled() else task.exception()
         if error:
             log.error("the item %r failed", self._item.key, exc_info=error)
-        if self._cancelled:
+        if self.is_cancelled:
             self._state = RunReport.STATE_STOPPED
         else:
             self._state, self._error = RunReport.STATE_FAILED, describe_failure(error or asyncio.CancelledError())
@@ -132,20 +139,24 @@ class RunTable:
     """The runs of one session. It outlives the session's streams."""
 
     def __init__(
-        self, handler: ItemHandler, on_report: Callable[[], None], strict: bool, stop_timeout: float | None
+        self, handler: ItemHandler, on_report: Callable[[], None], ttl: float | None, stop_timeout: float | None
     ) -> None:
+        """`ttl` is that of the session, or `None` if the runs have no deadline."""
         # The runs whose tasks have not ended, and those of them that were cancelled too long ago.
         self.running: set[Run] = set()
         self._stuck: set[Run] = set()
         self.stuck_after = stop_timeout or STUCK_AFTER_SECONDS
         self._waits_for_stuck = stop_timeout is None
         self._ended_or_stuck = asyncio.Event()
+        # Done once a run is stuck whose item the cluster may have given to another worker.
+        self.lost_run_is_stuck: asyncio.Future[None] = asyncio.Future()
         self._handler, self._on_report = handler, on_report
         self._runs: dict[tuple[str, int], Run] = {}
         # A queue with one entry for each run, so that a slow stream cannot make it grow without bound.
         self._unreported: OrderedDict[Run, None] = OrderedDict()
         self._stopping = False
-        self._deadline = -math.inf if strict else math.inf
+        self._ttl = ttl or math.inf
+        self._deadline = -math.inf if ttl else math.inf
         self._expiry: asyncio.TimerHandle | None = None
         # Starts runs with the next renewal. Giving them back would put more orders ahead of that renewal.
         self._deferred: list[Callable[[], None]] = []
@@ -155,9 +166,10 @@ class RunTable:
         run_id = order.key, order.token
         if run := self._runs.get(run_id):
             if order.action in (RunOrder.ACTION_STOP, RunOrder.ACTION_FORGET):
-                run.cancel()
+                run.cancel(is_lost=order.action == RunOrder.ACTION_FORGET)
             if order.action == RunOrder.ACTION_FORGET:
                 del self._runs[run_id]
+                self._give_up_if_lost_and_stuck(run)
         elif order.action in (RunOrder.ACTION_RUN, RunOrder.ACTION_STOP):
             run = self._runs[run_id] = Run(order, self)
             if order.action == RunOrder.ACTION_STOP or self._stopping:
@@ -204,9 +216,20 @@ class RunTable:
             start()
         self._deferred.clear()
 
+    def repeat_after(self, is_lost: bool) -> float:
+        """When a handler that has dropped its cancellation gets another: after half of the time that it has to stop."""
+        return min(self.stuck_after / 2, self._ttl / 6 if is_lost else math.inf)
+
+    def on_session_end(self) -> None:
+        self._stopping, self._waits_for_stuck = True, False
+        for run in self.running:
+            run.cancel(is_lost=True)
+        self._ended_or_stuck.set()
+
     def on_stuck(self, run: Run) -> None:
         log.error("the handler of the item %r still runs %g s after it was cancelled", run.key, self.stuck_after)
         self._stuck.add(run)
+        self._give_up_if_lost_and_stuck(run)
         self._ended_or_stuck.set()
 
     def on_ended(self, run: Run) -> None:
@@ -230,6 +253,13 @@ class RunTable:
             self._ended_or_stuck.clear()
             await self._ended_or_stuck.wait()
 
+    def _give_up_if_lost_and_stuck(self, run: Run) -> None:
+        is_lost = not run.is_copy and self._runs.get((run.key, run.token)) is not run
+        if is_lost and run in self._stuck and not self.lost_run_is_stuck.done():
+            self._waits_for_stuck = False
+            self._ended_or_stuck.set()
+            self.lost_run_is_stuck.set_result(None)
+
     def _when_renewed(self, start: Callable[[], None]) -> None:
         if asyncio.get_running_loop().time() < self._deadline:
             start()
@@ -237,8 +267,8 @@ class RunTable:
             self._deferred.append(start)
 
     def _expire(self) -> None:
+        for run in self._runs.values():
+            if not run.is_copy:
+                run.cancel(is_lost=True)
         if not self._stopping:
-            for run in self._runs.values():
-                if not run.is_copy:
-                    run.cancel()
             log.warning("the session was not renewed in time; stopping all items")

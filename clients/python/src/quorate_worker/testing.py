@@ -20,7 +20,7 @@ class HandlerTest:
         self._key, self._is_promoted = key, False
         self._report = RunReport()
         self._reported = asyncio.Event()
-        self._table = CopyTable(as_item_handler(handler), self._on_report, strict=False, stop_timeout=None)
+        self._table = CopyTable(as_item_handler(handler), self._on_report, ttl=None, stop_timeout=None)
         prepare = CopyOrder(action=CopyOrder.ACTION_PREPARE, payload=payload)
         self._table.obey(RunOrder(key=key, token=_COPY_ID, weight=weight, payload=prepare.SerializeToString()))
 

@@ -1,0 +1,91 @@
+"""Cancels a handler so that it stops, and yet finishes its clean-up.
+
+One `Task.cancel` is too few: Python 3.11's `wait_for` drops a cancellation that arrives together with its result. Two are
+too many: the second interrupts a `finally`, and a program that exits has usually sent the first. So the task is cancelled
+only while no cancellation is in progress. One is in progress from its request until the handler has let go of the
+`CancelledError`, which a `finally` or `except` block holds on to.
+"""
+
+import asyncio
+import gc
+import math
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
+from typing import Any
+
+
+def holds_cancelled_error(coroutine: object) -> bool:
+    """Looks at a suspended coroutine and at those that it awaits. Only the collector sees the exception that one handles.
+
+    It would not do to note the errors that the task throws in: libraries such as gRPC raise their own.
+    """
+    pending, seen = [coroutine], set()
+    while pending:
+        for held in gc.get_referents(pending.pop()):
+            if issubclass(type(held), asyncio.CancelledError):
+                return True
+            if issubclass(type(held), Coroutine | Generator | AsyncGenerator) and id(held) not in seen:
+                seen.add(id(held))
+                pending.append(held)
+    return False
+
+
+class CancellableTask:
+    def __init__(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        self._work = work
+        self._steps: Generator[Any, None, None] | None = None
+        # The task's count of cancellation requests when it last ran.
+        self._requests_seen = 0
+        self._interval = math.inf
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_repeating = False
+        self.task = asyncio.create_task(self._run())
+        self.task.add_done_callback(lambda _: self._stop_timer())
+
+    def cancel(self, repeat_after: float) -> None:
+        """Cancels the task, and again at this interval while it goes on. A later call can only shorten the interval."""
+        if repeat_after < self._interval:
+            if not self._timer:
+                self._cancel_unless_in_progress()
+            self._interval = repeat_after
+            self._start_timer()
+
+    def _cancel_unless_in_progress(self) -> bool:
+        requests = self.task.cancelling()
+        is_in_progress = requests > self._requests_seen or (requests > 0 and holds_cancelled_error(self._steps))
+        return not is_in_progress and self.task.cancel()
+
+    def _start_timer(self) -> None:
+        self._stop_timer()
+        self._timer = asyncio.get_running_loop().call_later(self._interval, self._repeat)
+
+    def _stop_timer(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+
+    def _repeat(self) -> None:
+        self._is_repeating = self._cancel_unless_in_progress()
+        self._start_timer()
+
+    async def _run(self) -> None:
+        await self
+
+    def __await__(self) -> Generator[Any, None, None]:
+        """Does what `await work()` does, and can interrupt the work before the event loop runs anything else."""
+        steps = self._steps = self._work().__await__()
+        error: BaseException | None = None
+        while True:
+            try:
+                awaited = steps.send(None) if error is None else steps.throw(error)
+            except StopIteration:
+                return
+            error = None
+            # A `wait_for` whose result is always ready drops every `Task.cancel`, because its inner task runs first.
+            if self._is_repeating and type(awaited) is asyncio.Future and not holds_cancelled_error(steps):
+                self._is_repeating, error = False, asyncio.CancelledError()
+                awaited.cancel()
+                continue
+            self._requests_seen = self.task.cancelling()
+            try:
+                yield awaited
+            except BaseException as thrown:  # noqa: BLE001 - The next step raises it in the handler.
+                error = thrown
