@@ -27,9 +27,9 @@ const (
 // A member counts what one client of the fleet sees.
 type member struct {
 	// When it last resumed its session, or got a watch event, in Unix nanoseconds.
-	backAt                atomic.Int64
-	session               atomic.Uint64
-	items, lost, connects atomic.Int64
+	backAt                         atomic.Int64
+	session                        atomic.Uint64
+	items, stopped, lost, connects atomic.Int64
 }
 
 func (m *member) markBack() { m.backAt.Store(time.Now().UnixNano()) }
@@ -46,6 +46,7 @@ func (m *member) runItem(ctx context.Context) {
 	m.items.Add(1)
 	<-ctx.Done()
 	m.items.Add(-1)
+	m.stopped.Add(1)
 }
 
 func (m *member) dial(ctx context.Context, address string) (net.Conn, error) {
@@ -58,13 +59,14 @@ func (m *member) dial(ctx context.Context, address string) (net.Conn, error) {
 
 type totals struct {
 	// The earliest and the latest backAt.
-	FirstBackAt, LastBackAt int64
-	Items, Lost, Connects   int64
+	FirstBackAt, LastBackAt        int64
+	Items, Stopped, Lost, Connects int64
 }
 
 func (t *totals) add(other totals) {
 	t.FirstBackAt, t.LastBackAt = min(t.FirstBackAt, other.FirstBackAt), max(t.LastBackAt, other.LastBackAt)
 	t.Items += other.Items
+	t.Stopped += other.Stopped
 	t.Lost += other.Lost
 	t.Connects += other.Connects
 }
@@ -100,7 +102,7 @@ func serveClients(target store, endpoints []string) error {
 		for i := range members {
 			m := &members[i]
 			backAt := m.backAt.Load()
-			sum.add(totals{backAt, backAt, m.items.Load(), m.lost.Load(), m.connects.Load()})
+			sum.add(totals{backAt, backAt, m.items.Load(), m.stopped.Load(), m.lost.Load(), m.connects.Load()})
 		}
 		if err := json.NewEncoder(os.Stdout).Encode(sum); err != nil {
 			return err

@@ -204,9 +204,12 @@ func (b bench) killLeader(isLast bool) (r round, err error) {
 		// A session that is not renewed after the kill ends only now.
 		time.Sleep(time.Until(killedAt.Add(ttl + settleTime)))
 	}
-	_, err = b.await(ctx, "not all clients had their connections and items again", func(sum totals) bool {
+	after, err := b.await(ctx, "not all clients had their connections and items again", func(sum totals) bool {
 		return sum.Connects >= before.Connects+int64(*size) && sum.Items == int64(*size**itemsEach)
 	})
+	if err == nil && after.Stopped > before.Stopped {
+		err = fmt.Errorf("%d items stopped", after.Stopped-before.Stopped)
+	}
 	return r, err
 }
 

@@ -38,7 +38,7 @@ class Fleet(Pool):
     def print_history(self):
         print(f"  {len(self.all_events)} events of handlers")
 
-    def populate(self, size, **options):
+    def populate(self, size, mode, **options):
         """Starts the workers, and then puts their items. `options` are those of `start`."""
         began, processes = time.monotonic(), min(PROCESSES, size // 2)
         block_on(lambda: self._api.set_policy(standbys=self._standbys))
@@ -46,7 +46,7 @@ class Fleet(Pool):
         for first in range(processes):
             label, names = f"process-{first}", [f"worker-{number}" for number in range(first, size, processes)]
             with (self.cluster.directory / f"{label}.log").open("w") as log:
-                self.start(label, *extra, name=",".join(names), mode="lax", stderr=log, **options)
+                self.start(label, *extra, name=",".join(names), mode=mode, stderr=log, **options)
             self._live |= dict.fromkeys(names, label)
             wait_for(lambda: self._joined() == len(self._live))
         joined = time.monotonic()
@@ -69,13 +69,18 @@ class Fleet(Pool):
         return time.monotonic() - began
 
     @contextlib.contextmanager
-    def surviving(self, fault):
-        """Checks the fleet after the fault in the block, and prints its figures."""
+    def surviving(self, fault, is_outage=False):
+        """Checks the fleet after the fault in the block, and prints its figures. An outage may stop items, but ends no session."""
         print(f"  {fault}: ", end="", flush=True)
         survivor = self.workers["process-1"]
         dials, position = dials_in_network_of(survivor), len(self.events)
         yield
         ended = time.monotonic()
+        if is_outage:
+            stopped, self._runs = sum(event.what == "stop" for event in self.events[position:]), set()
+            self._settle()
+            print(f"{stopped} runs stopped, all were ready after {time.monotonic() - ended:.1f} s, ", end="", flush=True)
+            position = len(self.events)
         before = {run for run in self._runs if run[0] in self._live}
         # Only a worker that has a stream to the leader can obey, so no session is still about to expire afterwards.
         changed = {worker: key for worker, key, _ in sorted(before)}
@@ -83,6 +88,8 @@ class Fleet(Pool):
         self._wait_for_events("stop", changed.values(), position)
         print(f"recovered in {time.monotonic() - ended:.1f} s, ", end="", flush=True)
         self._settle()
+        if is_outage:
+            self._check_logs(r"a session has ended.*")
         print(f"{dials_in_network_of(survivor) - dials} dials, {len(before - self._runs) - len(changed)} other runs ended")
 
     def _change(self, keys):
@@ -140,8 +147,11 @@ class Fleet(Pool):
         keys = [item.key for item in items if item.state == PoolItem.STATE_SET_ASIDE]
         assert not keys, f"{len(keys)} items are set aside, such as {keys[0]}"
         # The leader may have retried an item since.
+        self._check_logs(r"health changed.*set.aside.*")
+
+    def _check_logs(self, forbidden):
         for name in self.cluster.members:
-            line = re.search(r"health changed.*set.aside.*", (self.cluster.directory / f"{name}.log").read_text())
+            line = re.search(forbidden, (self.cluster.directory / f"{name}.log").read_text())
             assert not line, line[0]
 
     def _joined(self):

@@ -1,6 +1,7 @@
 """Faults of the network between one worker and the cluster."""
 
 import contextlib
+import time
 
 import pytest
 from relay import Relay
@@ -34,9 +35,37 @@ def test_a_strict_worker_stops_before_its_successor_starts(pool, relay, reset):
     pool.settle(one=1, two=1)
 
 
-def test_a_lax_worker_runs_until_it_learns_that_it_is_fenced(pool, relay):
+def test_no_item_runs_twice_if_default_workers_lose_their_balancer_or_are_cut_off(pool, cluster, relay):
+    # Two workers of five are too few for the leader to blame a balancer for their number alone.
+    behind, others = ("one", "two"), {"four": 1, "five": 1}
+    with contextlib.closing(Relay(cluster.seeds)) as link:
+        for name in behind:
+            pool.start(name, ttl=10, mode="default", QUORATE_SEEDS=relay.address)
+        pool.start("three", ttl=10, mode="default", QUORATE_SEEDS=link.address)
+        for name in others:
+            pool.start(name, ttl=10, mode="default")
+        wait_for(lambda: len(pool.members()) == 5)
+        pool.put("abcde")
+        before = pool.settle(one=1, two=1, three=1, **others)
+
+        relay.cut(reset=True)
+        # Twice the grace period.
+        time.sleep(2)
+        relay.heal()
+        pool.put("fghij")
+        assert before < pool.settle(one=2, two=2, three=2, four=2, five=2)
+
+        relay.cut(reset=True)
+        link.cut(reset=False)
+        pool.settle(four=5, five=5)
+        relay.heal()
+        link.heal()
+        pool.settle(one=2, two=2, three=2, four=2, five=2)
+
+
+def test_a_worker_that_allows_an_overlap_runs_until_it_learns_that_it_is_fenced(pool, relay):
     pool.put("a")
-    pool.start("one", ttl=3, mode="lax", QUORATE_SEEDS=relay.address)
+    pool.start("one", ttl=3, mode="overlap", QUORATE_SEEDS=relay.address)
     old = pool.settle(one=1)
     relay.cut(reset=False)
     pool.start("two")

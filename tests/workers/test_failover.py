@@ -31,7 +31,7 @@ def test_a_failover_interrupts_no_run(pool, cluster, fault):
 def test_sessions_are_renewed_across_repeated_failovers(pool, cluster):
     pool.put("ab")
     pool.start("one", ttl=15)
-    pool.start("two", ttl=15, mode="lax")
+    pool.start("two", ttl=15, mode="default")
     before = pool.settle(one=1, two=1)
     for _ in range(4):
         cluster.wait_until_whole()
@@ -45,7 +45,7 @@ def test_sessions_are_renewed_across_repeated_failovers(pool, cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("paused", "mode", "restart_grace_ms"),
-    [(["one", "two"], "lax", None), (["one"], "strict", None), (["one"], "lax", 60_000)],
+    [(["one", "two"], "default", None), (["one"], "strict", None), (["one"], "default", 60_000)],
     ids=["all", "strict", "restart-grace"],
 )
 def test_paused_workers_keep_their_items_across_a_handover(pool, cluster, paused, mode, restart_grace_ms):
@@ -73,17 +73,18 @@ def test_paused_workers_keep_their_items_across_a_handover(pool, cluster, paused
 
 
 @pytest.mark.slow
-def test_only_strict_workers_stop_while_the_cluster_is_down(pool, cluster):
-    pool.put("ab")
+def test_only_workers_that_allow_an_overlap_run_on_while_the_cluster_is_down(pool, cluster):
+    pool.put("abc")
     pool.start("one", ttl=6)
-    pool.start("two", ttl=6, mode="lax")
-    lax = {run for run in pool.settle(one=1, two=1) if run[0] == "two"}
+    pool.start("two", ttl=6, mode="overlap")
+    pool.start("three", ttl=6, mode="default")
+    kept = {run for run in pool.settle(one=1, two=1, three=1) if run[0] == "two"}
     for name in cluster.addresses:
         cluster.kill(name)
-    wait_for(lambda: pool.running() == lax)
+    wait_for(lambda: pool.running() == kept)
     time.sleep(2)
-    assert pool.running() == lax
+    assert pool.running() == kept
     for name in cluster.addresses:
         cluster.start(name)
-    pool.settle(one=1, two=1)
+    pool.settle(one=1, two=1, three=1)
     assert not any(worker.sick or worker.error for worker in pool.members().values())

@@ -19,7 +19,7 @@ DEFAULT_TTL = 10
 
 @pytest.fixture
 def start_fleet(request, built, tmp_path, program):
-    def start(size, path, ttl, standbys=0):
+    def start(size, path, ttl, standbys=0, mode="default"):
         print(f"\n{request.node.name}, with logs in {tmp_path}")
         # At least three processes with two workers each.
         size, command, variables = max(6, round(size * SCALE)), program, {}
@@ -30,7 +30,7 @@ def start_fleet(request, built, tmp_path, program):
             balancer = Balancer(cluster, "haproxy-tcp.cfg", terminates_tls=path == "haproxy-tls", connections=8000, namespace=namespace)
             command, variables = ["ip", "netns", "exec", namespace, *program], stack.enter_context(balancer).variables
         fleet = stack.enter_context(Fleet(cluster, command, standbys))
-        fleet.populate(size, ttl=ttl, **variables)
+        fleet.populate(size, mode, ttl=ttl, **variables)
         return fleet
 
     with contextlib.ExitStack() as stack:
@@ -78,7 +78,7 @@ def restart_replicas(fleet):
 
 
 def starve_replicas(fleet, cores):
-    with fleet.surviving(f"{cores:.1%} of a core for each replica"):
+    with fleet.surviving(f"{cores:.1%} of a core for each replica", is_outage=True):
         throttle([fleet.cluster.processes[name] for name in fleet.cluster.members], cores, seconds=25)
 
 
@@ -124,7 +124,7 @@ def test_a_large_fleet_outlasts_every_fault(start_fleet, size, path, standbys):
 
 @pytest.mark.parametrize("program", ["go"], indirect=True)
 def test_a_stalled_fleet_outlasts_its_ttl_under_its_first_leader(start_fleet):
-    fleet = start_fleet(1000, "direct", ttl=3)
+    fleet = start_fleet(1000, "direct", ttl=3, mode="overlap")
     # The gap is about a sixth of the reconnect period. The last process continues after almost two TTLs.
     stall_workers(fleet, ttl=3, gap=0.12 * SCALE)
 
@@ -132,7 +132,7 @@ def test_a_stalled_fleet_outlasts_its_ttl_under_its_first_leader(start_fleet):
 @pytest.mark.parametrize("path", ["direct", "haproxy"])
 @pytest.mark.parametrize(("program", "size"), [("go", 300), ("rust", 300), ("python", 100)], indirect=["program"], ids=["go", "rust", "python"])
 def test_a_short_ttl_outlasts_changes_of_leader(start_fleet, size, path):
-    fleet = start_fleet(size, path, ttl=2)
+    fleet = start_fleet(size, path, ttl=2, mode="overlap")
     stay_idle(fleet)
     for _ in range(2):
         kill_leader(fleet)

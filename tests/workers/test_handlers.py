@@ -21,8 +21,22 @@ def test_a_worker_leaves_without_releasing_a_stuck_item(pool):
 
 
 @pytest.mark.slow
+def test_a_stuck_handler_ends_its_worker_once_the_item_is_lost(pool):
+    pool.put(["hanging"], "stuck")
+    pool.may_overlap.add("one")
+    one = pool.start("one", ttl=3, mode="default", stderr=subprocess.PIPE)
+    old = pool.settle(one=1)
+    one.send_signal(signal.SIGSTOP)
+    pool.start("two")
+    wait_for(lambda: old < pool.running())
+    one.send_signal(signal.SIGCONT)
+    error = one.communicate(timeout=WAIT_SECONDS)[1].splitlines()[-1]
+    assert one.returncode == 1 and "did not stop in time" in error and "hanging" in error
+
+
+@pytest.mark.slow
 @in_python
-@pytest.mark.parametrize(("mode", "count"), [("lax", 800), ("strict", 500)])
+@pytest.mark.parametrize(("mode", "count"), [("overlap", 800), ("default", 500)])
 def test_a_busy_worker_gets_more_orders_than_it_reads_in_a_ttl(pool, mode, count):
     items = Pool(pool.cluster.channel, pool.name)
     pool.start("one", "busy", mode=mode, ttl=5)

@@ -1,5 +1,6 @@
 """Placement, tokens, drains and failures, while the cluster is healthy."""
 
+import contextlib
 import signal
 import subprocess
 import time
@@ -7,6 +8,7 @@ import time
 import pytest
 from pools import READY
 from quorate.v1.pool_pb2 import PoolItem
+from relay import Relay
 from replicas import WAIT_SECONDS, wait_for
 
 
@@ -89,7 +91,7 @@ def test_items_leave_a_broken_worker(pool):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mode", "ttl"), [("strict", 3), ("lax", 600)])
+@pytest.mark.parametrize(("mode", "ttl"), [("strict", 3), ("default", 600)])
 def test_a_killed_worker_is_replaced(pool, mode, ttl):
     pool.put("ab")
     pool.start("one", mode=mode, ttl=ttl)
@@ -100,7 +102,19 @@ def test_a_killed_worker_is_replaced(pool, mode, ttl):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mode", ["strict", "lax"])
+def test_a_killed_worker_whose_seed_is_a_balancer_is_replaced_before_its_ttl(pool, cluster):
+    """As with a Service of Kubernetes, the worker also reaches the leader at the leader's own address."""
+    with contextlib.closing(Relay(cluster.addresses[cluster.leader()])) as service:
+        pool.put("ab")
+        pool.start("one", mode="default", ttl=600, QUORATE_SEEDS=service.address)
+        pool.start("two")
+        pool.settle(one=1, two=1)
+        pool.kill("one")
+        pool.settle(two=2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["strict", "default", "overlap"])
 def test_a_frozen_worker_stops_its_old_runs_and_joins_again(pool, mode):
     pool.put("ab")
     pool.may_overlap.add("one")
@@ -114,12 +128,15 @@ def test_a_frozen_worker_stops_its_old_runs_and_joins_again(pool, mode):
 
 
 @pytest.mark.slow
-def test_a_worker_is_fenced_by_another_of_its_name(pool):
+@pytest.mark.parametrize("mode", ["strict", "default"])
+def test_a_worker_is_fenced_by_another_of_its_name(pool, mode):
     pool.put("a")
-    pool.start("old", name="one", ttl=3)
+    pool.start("old", name="one", ttl=3, mode=mode)
     old = wait_for(pool.running)
-    pool.start("one", ttl=3)
+    pool.start("one", ttl=3, mode=mode)
     wait_for(lambda: not old & pool.running())
+    # A kill excuses an overlap, so this check comes first.
+    assert [event.what for event in pool.events[:2]] == ["start", "stop"]
     pool.kill("old")
     pool.settle(one=1)
 

@@ -31,7 +31,7 @@ def relay(cluster):
         yield relay
 
 
-def start(pool, *names, mode="lax", ttl=TTL, **variables):
+def start(pool, *names, mode="default", ttl=TTL, **variables):
     for name in names:
         pool.start(name, "prepares", mode=mode, ttl=ttl, **variables)
     wait_for(lambda: set(names) <= set(pool.members()))
@@ -76,6 +76,7 @@ def assert_promoted(pool, lost, runs, copies, since):
     assert [steps.get(copy) for copy in copies if copy[1] in keys] == ["start"] * len(keys)
 
 
+@pytest.mark.parametrize("cluster", [{"names": "a"}], indirect=True, ids=["direct"])
 def test_the_standbys_of_a_killed_owner_are_promoted_and_replaced(pool):
     start(pool, *NAMES)
     runs, copies = fill(pool)
@@ -89,7 +90,7 @@ def test_the_standbys_of_a_killed_owner_are_promoted_and_replaced(pool):
 
 @pytest.mark.slow
 def test_a_live_owner_stops_what_it_has_lost_and_keeps_its_session(pool, relay):
-    start(pool, "one", QUORATE_SEEDS=relay.address)
+    start(pool, "one", mode="overlap", QUORATE_SEEDS=relay.address)
     start(pool, "two", "three")
     runs, copies = fill(pool)
     since = len(pool.all_events)
@@ -104,9 +105,10 @@ def test_a_live_owner_stops_what_it_has_lost_and_keeps_its_session(pool, relay):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("reset", [False, True], ids=["silent", "reset"])
-def test_a_strict_owner_stops_before_its_standby_starts(pool, relay, reset):
-    start(pool, "one", mode="strict", ttl=5, QUORATE_SEEDS=relay.address)
-    start(pool, "two", "three", mode="strict")
+@pytest.mark.parametrize("mode", ["strict", "default"])
+def test_an_owner_stops_before_its_standby_starts(pool, relay, mode, reset):
+    start(pool, "one", mode=mode, ttl=5, QUORATE_SEEDS=relay.address)
+    start(pool, "two", "three", mode=mode)
     runs, copies = fill(pool)
     since = len(pool.all_events)
     relay.cut(reset)
@@ -144,7 +146,7 @@ def test_a_mass_disconnect_interrupts_nothing(pool, relay, outage):
             relay.cut(reset=True)
         relay.heal()
 
-    start(pool, *NAMES, QUORATE_SEEDS=relay.address)
+    start(pool, *NAMES, mode="overlap", QUORATE_SEEDS=relay.address)
     assert_undisturbed(pool, fault)
 
 
@@ -162,7 +164,7 @@ def test_a_kill_of_the_leader_interrupts_nothing(pool, cluster):
 
 @pytest.mark.slow
 def test_a_frozen_standby_is_not_promoted(pool, relay):
-    start(pool, "one", QUORATE_SEEDS=relay.address)
+    start(pool, "one", mode="overlap", QUORATE_SEEDS=relay.address)
     pool.put("a")
     pool.settle(one=1)
     start(pool, "two")
