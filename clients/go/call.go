@@ -34,7 +34,9 @@ type call struct {
 	staleToken string
 	// Set by the first attempt whose outcome is unknown.
 	resendUntil time.Time
-	delay       time.Duration
+	// How many attempts have such an outcome.
+	unsettled int
+	delay     time.Duration
 	// The limit of the delay, if it is not retryMax.
 	delayMax  time.Duration
 	lastError error
@@ -68,6 +70,9 @@ func (c *call) begin() (*attempt, error) {
 		if !c.needsLogin {
 			if a.token != "" {
 				a.ctx = metadata.AppendToOutgoingContext(ctx, "token", a.token)
+			}
+			if c.unsettled > 0 {
+				a.ctx = metadata.AppendToOutgoingContext(a.ctx, "quorate-resend", strconv.Itoa(c.unsettled))
 			}
 			return a, nil
 		}
@@ -109,6 +114,7 @@ func (c *call) retry(a *attempt, err error, trailer metadata.MD, sent bool) erro
 		}
 	case broken && !sent:
 	case (broken || outcome == "unknown") && c.repeatable:
+		c.unsettled++
 		if c.resendUntil.IsZero() {
 			c.resendUntil = a.began.Add(c.conn.resendFor)
 		}

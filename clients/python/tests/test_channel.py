@@ -85,6 +85,7 @@ async def test_a_request_id_survives_a_freeze_and_a_crash(fake, channel):
     last = await fake.at(3)
     await last.respond(b"done")
     assert (last.id, await call) == (first, b"done")
+    assert int(last.headers["quorate-resend"]) >= 2
 
     abandoned = submit(b"")
     assert (await fake.at(3)).id == first[:33] + "2"

@@ -59,8 +59,11 @@ class Attempts:
             return await self._repeat(attempt)
 
     async def _call(self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
+        unsettled = 0
         while True:
             route, headers = await self._begin_before(deadline)
+            if unsettled:
+                headers += (("quorate-resend", str(unsettled)),)
             began = asyncio.get_running_loop().time()
             try:
                 async with route.guard():
@@ -72,6 +75,7 @@ class Attempts:
                         raise self._rejected(error) from None
                 elif outcome == "unknown" and repeatable:
                     self._resend_until = self._resend_until or began + RESEND_SECONDS
+                    unsettled += 1
                 elif self._resend_until and error.code() != StatusCode.DEADLINE_EXCEEDED:
                     raise self._rejected(error) from None
                 else:

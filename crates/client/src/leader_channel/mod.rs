@@ -2,6 +2,7 @@
 
 mod replay;
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -99,6 +100,8 @@ impl LeaderChannel {
         let options = CallOptions::new("the call", Target::Leader, effect, timeout);
         let mut attempt_log = options.attempt_log();
         let body = ReplayableBody::new(body);
+        // The attempts that may be executed, also those that a change of leader has dropped.
+        let unsettled = Arc::new(AtomicU32::new(0));
         let response =
             self.handle
                 .core()
@@ -107,10 +110,19 @@ impl LeaderChannel {
                     let mut head = head.clone();
                     head.headers
                         .extend(options.request(()).into_parts().0.into_headers());
+                    if let earlier @ 1.. = unsettled.fetch_add(1, Relaxed) {
+                        head.headers.insert("quorate-resend", earlier.into());
+                    }
                     let request = body.next_attempt().map(|body| Request::from_parts(head, body));
-                    Box::pin(async {
+                    let unsettled = Arc::clone(&unsettled);
+                    let settle = move |status: &Status| {
+                        if !Failure::classify(status).may_be_executed() {
+                            unsettled.fetch_sub(1, Relaxed);
+                        }
+                    };
+                    Box::pin(async move {
                         let response = match request {
-                            Some(request) => attempt(transport, request).await?,
+                            Some(request) => attempt(transport, request).await.inspect_err(settle)?,
                             None => Status::unavailable("the call failed, and is too large to be resent")
                                 .into_http(),
                         };

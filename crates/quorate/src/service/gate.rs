@@ -126,14 +126,20 @@ impl Gate {
                 // A handler can read requests in a task of its own, while its client reads no responses.
                 let body = revocable::request(body, revocation());
                 head.extensions.insert(caller);
-                let state = CallState::new(slot);
+                let state = CallState::new(slot.clone());
                 head.extensions.insert(Call {
                     leader: leader.clone(),
                     deadline: metadata.contains_key("grpc-timeout").then_some(deadline),
                     state: Arc::downgrade(&state),
                 });
-                let response =
-                    handler::run(&self.program, service, Request::from_parts(head, body), leader).await?;
+                let request = Request::from_parts(head, body);
+                let response = handler::run(&self.program, service, request, leader.clone()).await?;
+                // After an error, a client reports that the outcome of its earlier attempts is unknown.
+                if let Some(slot) = &slot
+                    && !response.headers().contains_key(Status::GRPC_STATUS)
+                {
+                    Box::pin(slot.fence_earlier_attempts(&leader)).await?;
+                }
                 Ok(match handler::is_stream(&response) {
                     true => response.map(|body| revocable::response(body, revocation())),
                     false => response,
@@ -180,7 +186,11 @@ impl Gate {
             .await
             .map_err(unauthorized)?;
         let slot = match head.headers.get("quorate-request-id") {
-            Some(id) => Some(self.slots.lock(id, head.uri.path()).await?),
+            Some(id) => Some(
+                self.slots
+                    .lock(id, head.headers.get("quorate-resend"), head.uri.path())
+                    .await?,
+            ),
             None => None,
         };
         loop {

@@ -5,6 +5,7 @@
 //! earlier terms are decided before a leader serves.
 //!
 //! A transaction of the handler that has no response stores a mark instead, so that a resend does not run again.
+//! A resend that succeeds without either stores a fence, so that an earlier attempt cannot commit if it arrives late.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,7 +21,7 @@ use tokio::time::sleep;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::leader_guard::CallMark;
+use crate::leader_guard::{CallMark, LeaderGuard};
 use crate::store::error::StoreError;
 use crate::store::handle::KeyStore;
 use crate::store::snapshot::Snapshot;
@@ -48,6 +49,9 @@ struct StoredResponse {
     /// Set instead of `method` in a mark. A leader that knows no marks then rejects the resend, and replays no empty message.
     #[prost(string, tag = "4")]
     marked_method: String,
+    /// Set only in a fence: the `quorate-resend` of the attempt that has succeeded.
+    #[prost(uint32, tag = "5")]
+    resend: u32,
 }
 
 #[derive(Clone, Default)]
@@ -71,6 +75,8 @@ struct SlotLock {
 pub(super) struct Slot {
     key: String,
     sequence: u64,
+    /// How many earlier attempts of this call have an unknown outcome.
+    resend: u32,
     method: String,
     lock: Arc<SlotLock>,
     arrival: u64,
@@ -78,12 +84,19 @@ pub(super) struct Slot {
 }
 
 impl SlotLocks {
-    pub(super) async fn lock(&self, request_id: &HeaderValue, method: &str) -> Result<Slot, Status> {
+    pub(super) async fn lock(
+        &self,
+        request_id: &HeaderValue,
+        resend: Option<&HeaderValue>,
+        method: &str,
+    ) -> Result<Slot, Status> {
         let (key, sequence) = parse(request_id).ok_or_else(|| {
             Status::invalid_argument(
                 "quorate-request-id must be 32 lower-case hex digits, a hyphen and a number from 1",
             )
         })?;
+        let resend = resend.map_or(Some(0), |resend| resend.to_str().ok()?.parse().ok());
+        let resend = resend.ok_or_else(|| Status::invalid_argument("quorate-resend must be a number"))?;
         let (lock, mut arrival) = (self.lock_of(key), 0);
         lock.arrivals.send_modify(|arrivals| {
             *arrivals += 1;
@@ -93,6 +106,7 @@ impl SlotLocks {
         Ok(Slot {
             key: key.to_owned(),
             sequence,
+            resend,
             method: method.to_owned(),
             lock,
             arrival,
@@ -153,7 +167,9 @@ impl Slot {
             key: RESPONSES.stored_key(&self.key),
             why: error.to_string(),
         })?;
-        if stored.sequence < self.sequence {
+        if stored.sequence == self.sequence && stored.resend > self.resend {
+            Err(Status::aborted("a later attempt of this call has succeeded"))
+        } else if self.may_replace(&stored) {
             Ok(None)
         } else if stored.sequence == self.sequence && stored.method == self.method {
             Ok(Some(stored.message))
@@ -175,7 +191,7 @@ impl Slot {
             sequence: self.sequence,
             method: self.method.clone(),
             message,
-            marked_method: String::new(),
+            ..StoredResponse::default()
         };
         tx.put_response(RESPONSES.stored_key(&self.key), stored.encode_to_vec());
     }
@@ -186,20 +202,46 @@ impl Slot {
 
     /// A call that has only read may run again. A mark never replaces the call's response.
     fn put_mark(&self, tx: &mut Transaction<'_>) {
-        if !tx.has_writes() {
-            return;
-        }
-        let key = RESPONSES.stored_key(&self.key);
-        let stored = tx.get_raw(key.as_bytes());
-        let stored = stored.and_then(|row| StoredResponse::decode(&row.value[..]).ok());
-        if stored.is_none_or(|stored| stored.sequence < self.sequence) {
+        if tx.has_writes() {
             let mark = StoredResponse {
                 sequence: self.sequence,
                 marked_method: self.method.clone(),
                 ..StoredResponse::default()
             };
-            tx.put_response(key, mark.encode_to_vec());
+            self.put_unless_committed(tx, &mark);
         }
+    }
+
+    /// Call this before a successful response. It commits only for a resend that has committed nothing.
+    pub(super) async fn fence_earlier_attempts(&self, leader: &LeaderGuard) -> Result<(), StoreError> {
+        if self.resend == 0 || !matches!(self.stored_response(&leader.store().read_local()?), Ok(None)) {
+            return Ok(());
+        }
+        let fence = StoredResponse {
+            sequence: self.sequence,
+            resend: self.resend,
+            ..StoredResponse::default()
+        };
+        let put = |tx: &mut Transaction<'_>| {
+            self.put_unless_committed(tx, &fence);
+            Ok(())
+        };
+        leader.transact_with(put, None).await
+    }
+
+    fn put_unless_committed(&self, tx: &mut Transaction<'_>, record: &StoredResponse) {
+        let key = RESPONSES.stored_key(&self.key);
+        let stored = tx.get_raw(key.as_bytes());
+        let stored = stored.and_then(|row| StoredResponse::decode(&row.value[..]).ok());
+        if stored.is_none_or(|stored| self.may_replace(&stored)) {
+            tx.put_response(key, record.encode_to_vec());
+        }
+    }
+
+    /// Whether `stored` is of an earlier call, or is a fence that admits this attempt.
+    fn may_replace(&self, stored: &StoredResponse) -> bool {
+        stored.sequence < self.sequence
+            || (stored.sequence == self.sequence && (1..=self.resend).contains(&stored.resend))
     }
 }
 

@@ -1,5 +1,8 @@
 //! Resent calls whose handlers write through the leader's guard.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use quorate::{Call, LeaderGuard, StoreError, Table};
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
@@ -93,4 +96,50 @@ async fn a_guard_that_outlives_its_call_neither_marks_nor_blocks_it() {
     let leader = guards.recv().await.unwrap();
     increment(&leader).await.unwrap();
     assert_eq!(call(cluster.channel(0), request(1, "a")).await.unwrap(), "a");
+}
+
+#[tokio::test]
+async fn an_attempt_that_arrives_after_its_resend_has_succeeded_does_not_run() {
+    let cluster = Cluster::start(1, |_, builder| builder.leader_service(echo::service(handle))).await;
+    // The steps differ, as if the handler had found nothing to do at first.
+    for (sequence, resend, steps, want, total) in [
+        (1, 1_u32, "read", Ok("ran"), 0),
+        (1, 0, "write", Err(Code::Aborted), 0),
+        (1, 2, "read", Ok("ran"), 0),
+        (1, 1, "write", Err(Code::Aborted), 0),
+        (1, 3, "write", Ok("ran"), 1),
+        (1, 4, "write", Err(Code::AlreadyExists), 1),
+        (2, 1, "respond", Ok("ran"), 1),
+        (2, 0, "write", Ok("stored"), 1),
+    ] {
+        let mut request = request(sequence, steps);
+        request.metadata_mut().insert("quorate-resend", resend.into());
+        let response = call(cluster.channel(0), request).await;
+        assert_eq!(
+            response.as_deref().map_err(Status::code),
+            want,
+            "{sequence} {resend}"
+        );
+        assert_eq!(count(&cluster, 0).await, total, "{sequence} {resend}");
+    }
+}
+
+#[tokio::test]
+async fn the_rust_client_tells_the_leader_that_a_call_is_resent() {
+    let is_first = Arc::new(AtomicBool::new(true));
+    let service = echo::service(move |_, text| {
+        let is_first = is_first.swap(false, Relaxed);
+        async move {
+            match is_first {
+                true => Err(Status::from(StoreError::OutcomeUnknown)),
+                false => Ok(Response::new(text)),
+            }
+        }
+    });
+    let cluster = Cluster::start(1, |_, builder| builder.leader_service(service.clone())).await;
+    call(cluster.client.leader_channel(), request(1, "a"))
+        .await
+        .unwrap();
+    let late = call(cluster.channel(0), request(1, "a")).await;
+    assert_eq!(late.unwrap_err().code(), Code::Aborted);
 }
