@@ -2,13 +2,14 @@
 //! builds them.
 //!
 //! The proxy cannot simply forward and resend these calls. A replica deletes a waiter's key when its call
-//! ends, and a frozen replica could do so after another replica has granted the lock to that waiter.
+//! ends, so the waiter would lose its place. Calls with the same lease share a key by the rules of a replica.
 
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use prost::Message;
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
@@ -91,7 +92,8 @@ struct Waiter {
     deadline: Option<Instant>,
     lease: i64,
     owns_lease: bool,
-    entry: Option<QueueEntry>,
+    /// Undoes the write of the key.
+    withdrawal: Option<TxnRequest>,
 }
 
 impl Waiter {
@@ -110,7 +112,7 @@ impl Waiter {
             caller,
             lease,
             owns_lease: false,
-            entry: None,
+            withdrawal: None,
         };
         let (mut sender, result) = oneshot::channel();
         shared.tasks.spawn(Box::pin(async move {
@@ -163,39 +165,34 @@ impl Waiter {
         }
         let (key, lease) = (queue.key(self.lease), self.lease);
         let request = queue.enqueue(&key, &value.clone().unwrap_or_default(), lease);
-        let enqueued = Enqueued::of(self.txn(CallKind::Write, &request).await?).ok_or_else(wrong_response)?;
-        let create_revision = enqueued.create_revision;
-        let entry = self
-            .entry
-            .insert(QueueEntry {
-                queue,
-                key,
-                create_revision,
-            })
-            .clone();
-        // If the candidate's key already existed with another value, update the value, as `Proclaim` does.
-        if let Some(value) = value.filter(|value| enqueued.has_other_value(value))
-            && !self
-                .txn(CallKind::Write, &entry.proclaim(&value, lease))
-                .await?
-                .succeeded
-        {
-            return Err(Status::unknown("election: not leader"));
-        }
-        let timed_out = async {
-            match self.deadline {
-                Some(deadline) => sleep_until(deadline).await,
-                None => pending().await,
+        let (entry, enqueued, written_at) = loop {
+            let response = self.txn(CallKind::Write, &request).await?;
+            let enqueued = Enqueued::of(response).ok_or_else(wrong_response)?;
+            let entry = QueueEntry {
+                queue: queue.clone(),
+                key: key.clone(),
+                create_revision: enqueued.create_revision,
+            };
+            let Some(adoption) = enqueued.adoption(&entry, value.as_ref(), lease) else {
+                let written_at = enqueued.written_at();
+                break (entry, enqueued, written_at);
+            };
+            // An abandoned call that arrives after its retry leaves the key to the retry.
+            if let Some(status) = self.ended(sender).now_or_never() {
+                return Err(status);
+            }
+            let adopted = self.txn(CallKind::Write, &adoption).await?;
+            if adopted.succeeded {
+                break (entry, enqueued, adopted.header.map(|header| header.revision));
             }
         };
+        self.withdrawal = written_at.map(|revision| entry.withdraw(revision));
         let header = if enqueued.is_first {
             enqueued.header
         } else {
             tokio::select! {
                 header = self.wait_until_first(&entry) => header?,
-                () = sender.closed() => return Err(grpc::client_gone()),
-                () = self.shared.stopping.cancelled() => return Err(grpc::server_stopped()),
-                () = timed_out => return Err(Status::deadline_exceeded("context deadline exceeded")),
+                status = self.ended(sender) => return Err(status),
             }
         };
         Ok(AcquiredLock {
@@ -204,6 +201,22 @@ impl Waiter {
             enqueue_header: enqueued.header,
             header,
         })
+    }
+
+    /// Returns when the call has ended without the lock.
+    async fn ended(&self, sender: &mut ResultSender) -> Status {
+        let timed_out = async {
+            match self.deadline {
+                Some(deadline) if deadline <= Instant::now() => {}
+                Some(deadline) => sleep_until(deadline).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = sender.closed() => grpc::client_gone(),
+            () = self.shared.stopping.cancelled() => grpc::server_stopped(),
+            () = timed_out => Status::deadline_exceeded("context deadline exceeded"),
+        }
     }
 
     async fn wait_until_first(&self, entry: &QueueEntry) -> Result<ResponseHeader, Status> {
@@ -272,9 +285,9 @@ impl Waiter {
 
     /// Deletes the key. If that fails, the key stays until its lease ends.
     async fn clean_up(&self) {
-        let result = match &self.entry {
+        let result = match &self.withdrawal {
             _ if self.owns_lease => self.shared.upstream.revoke(&self.caller, self.lease).await,
-            Some(entry) => self.txn(CallKind::Write, &entry.dequeue()).await.map(drop),
+            Some(withdrawal) => self.txn(CallKind::Write, withdrawal).await.map(drop),
             None => Ok(()),
         };
         if let Err(status) = result {

@@ -9,6 +9,7 @@ mod identity;
 mod leaderless;
 mod leases;
 mod limits;
+mod lock_retries;
 mod locks;
 mod log;
 mod many_clients;

@@ -3,9 +3,10 @@
 //!
 //! As in etcd, each waiter has a key that is attached to a lease ([`queue`]), and a linearizable operation
 //! confirms that key before the call succeeds. If the client disconnects or times out, its key is deleted,
-//! even if it was still being written. A Raft leader change interrupts no wait: a waiter rechecks this
-//! replica's local state when its own key or its predecessor's key changes. Unlike in etcd, the number of
-//! waiters is bounded, and a waiter whose key is deleted fails at once instead of when it reaches the front.
+//! even if it was still being written, unless another call with the same lease relies on it. A Raft leader change
+//! interrupts no wait: a waiter rechecks this replica's local state when its own key or its predecessor's key
+//! changes. Unlike in etcd, the number of waiters is bounded, and a waiter whose key is deleted fails at once
+//! instead of when it reaches the front. It does not queue again: its client may have unlocked by another call.
 //!
 //! Reads and writes go through `KV` and `Lease` with the caller's token. So a user needs permission to read
 //! the queue and to write its own key. A key that its user may no longer delete stays until its lease ends.
@@ -14,10 +15,12 @@ pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::lease_server::Lease as _;
 use quorate_api::etcdserverpb::{
@@ -101,9 +104,11 @@ impl<R: ReplicaApi> WaitQueues<R> {
     /// Joins the queue and waits to be first. A task does this, and deletes the key if the call is dropped.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
-        metadata: MetadataMap,
+        mut metadata: MetadataMap,
         waiter: Waiter,
     ) -> Result<Acquired, Status> {
+        // A request id names one write, and a waiter can make several.
+        metadata.remove(crate::proxy::REQUEST_ID_HEADER);
         let permit = self.try_permit()?;
         let cancelled = CancellationToken::new();
         let _cancel_on_drop = cancelled.clone().drop_guard();
@@ -127,54 +132,59 @@ impl<R: ReplicaApi> WaitQueues<R> {
         let (lease, is_new_lease) = self.lease_or_grant(metadata, waiter.lease).await?;
         // Once the key is in the queue, an old token must neither fail the wait nor leave the key behind.
         let admitted = self.admitted(metadata);
+        let mut ended = pin!(async {
+            tokio::select! {
+                biased;
+                () = cancelled.cancelled() => Status::cancelled("context canceled"),
+                () = self.shutdown.cancelled() => error::stopped(),
+                () = timed_out => error::deadline_exceeded(),
+            }
+        });
+        let mut withdrawal = None;
         let attempt = async {
-            let queue = Queue::of(&waiter.name);
-            let key = queue.key(lease);
-            let enqueued = self.enqueue(metadata, &queue, &key, &waiter, lease).await;
-            let enqueued = enqueued.map_err(|status| (None, status))?;
-            let (header, create_revision) = (enqueued.header, enqueued.create_revision);
-            let entry = QueueEntry {
-                queue,
-                key,
-                create_revision,
-            };
-            let new_value = waiter.value.filter(|value| enqueued.has_other_value(value));
-            let wait = async {
-                if let Some(new_value) = new_value {
-                    self.proclaim(&admitted, &entry, &new_value, lease).await?;
+            // No write is interrupted, because only its response tells how to undo it.
+            let (entry, enqueued, written_at) = loop {
+                let (entry, enqueued) = self.enqueue(metadata, &waiter, lease).await?;
+                let Some(adoption) = enqueued.adoption(&entry, waiter.value.as_ref(), lease) else {
+                    let written_at = enqueued.written_at();
+                    break (entry, enqueued, written_at);
+                };
+                // An abandoned call that arrives after its retry leaves the key to the retry.
+                if let Some(status) = ended.as_mut().now_or_never() {
+                    return Err(status);
                 }
+                let adopted = self.txn(&admitted, adoption).await?;
+                if adopted.succeeded {
+                    break (entry, enqueued, adopted.header.map(|header| header.revision));
+                }
+            };
+            withdrawal = written_at.map(|revision| entry.withdraw(revision));
+            let wait = async {
                 if enqueued.is_first {
-                    Ok(header)
+                    Ok(enqueued.header)
                 } else {
                     self.wait_until_first(&admitted, &entry).await
                 }
             };
-            let waited = tokio::select! {
+            let header = tokio::select! {
                 biased;
-                () = cancelled.cancelled() => Err(Status::cancelled("context canceled")),
-                () = self.shutdown.cancelled() => Err(error::stopped()),
-                () = timed_out => Err(error::deadline_exceeded()),
-                confirmed = wait => confirmed,
+                status = &mut ended => return Err(status),
+                confirmed = wait => confirmed?,
             };
-            match waited {
-                Ok(confirmed) => Ok(Acquired {
-                    entry,
-                    lease,
-                    enqueue_header: header,
-                    header: confirmed,
-                }),
-                Err(status) => Err((Some(entry), status)),
-            }
+            Ok(Acquired {
+                entry,
+                lease,
+                enqueue_header: enqueued.header,
+                header,
+            })
         };
-        match attempt.await {
-            Ok(acquired) => Ok(acquired),
-            Err((entry, status)) => {
-                let metadata = if entry.is_some() { &admitted } else { metadata };
-                self.clean_up(metadata, entry, is_new_lease.then_some(lease))
-                    .await;
-                Err(status)
-            }
+        let acquired = attempt.await;
+        if acquired.is_err() {
+            let metadata = if withdrawal.is_some() { &admitted } else { metadata };
+            self.clean_up(metadata, withdrawal, is_new_lease.then_some(lease))
+                .await;
         }
+        acquired
     }
 
     /// Returns `lease`, or grants a new lease for [`NO_LEASE`]. The flag is true for a new lease.
@@ -191,7 +201,7 @@ impl<R: ReplicaApi> WaitQueues<R> {
             id: 0,
         };
         let mut request = request_with(metadata, request);
-        // Remove the proxy's request id: it is meant for the write of the waiter's key, not for this grant.
+        // Remove the proxy's request id: it is meant for the write of the candidate's key, not for this grant.
         request.metadata_mut().remove(crate::proxy::REQUEST_ID_HEADER);
         let granted = self.lease.lease_grant(request).await;
         let granted = granted.map_err(error::from_internal_call)?;
@@ -201,14 +211,19 @@ impl<R: ReplicaApi> WaitQueues<R> {
     async fn enqueue(
         &self,
         metadata: &MetadataMap,
-        queue: &Queue,
-        key: &Bytes,
         waiter: &Waiter,
         lease: i64,
-    ) -> Result<Enqueued, Status> {
-        let value = waiter.value.clone().unwrap_or_default();
-        let response = self.txn(metadata, queue.enqueue(key, &value, lease)).await?;
-        Enqueued::of(response).ok_or_else(error::unexpected_reply)
+    ) -> Result<(QueueEntry, Enqueued), Status> {
+        let queue = Queue::of(&waiter.name);
+        let (key, value) = (queue.key(lease), waiter.value.clone().unwrap_or_default());
+        let response = self.txn(metadata, queue.enqueue(&key, &value, lease)).await?;
+        let enqueued = Enqueued::of(response).ok_or_else(error::unexpected_reply)?;
+        let entry = QueueEntry {
+            queue,
+            key,
+            create_revision: enqueued.create_revision,
+        };
+        Ok((entry, enqueued))
     }
 
     /// Waits until the waiter is first. Returns the header of a linearizable read that finds its key.
@@ -248,15 +263,15 @@ impl<R: ReplicaApi> WaitQueues<R> {
     }
 
     /// After a failure, revokes the lease that was granted for the waiter or, without one, deletes its key.
-    async fn clean_up(&self, metadata: &MetadataMap, entry: Option<QueueEntry>, lease: Option<i64>) {
+    async fn clean_up(&self, metadata: &MetadataMap, withdrawal: Option<TxnRequest>, lease: Option<i64>) {
         let cleanup = async {
-            match (lease, entry) {
+            match (lease, withdrawal) {
                 // Revoking the lease deletes its keys.
                 (Some(id), _) => {
                     let request = request_with(metadata, LeaseRevokeRequest { id });
                     self.lease.lease_revoke(request).await.map(drop)
                 }
-                (None, Some(entry)) => self.txn(metadata, entry.dequeue()).await.map(drop),
+                (None, Some(withdrawal)) => self.txn(metadata, withdrawal).await.map(drop),
                 (None, None) => Ok(()),
             }
         };

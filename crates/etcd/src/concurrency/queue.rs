@@ -3,6 +3,13 @@
 //! Keys are named as etcd's Go client names them, so client-side locks such as etcdctl's and server-side
 //! locks exclude each other. Waiters are ordered by the create revision of their keys. A waiter without a
 //! predecessor never gains one, so even a stale state can show that a waiter is first.
+//!
+//! Calls with the same lease share a key, as when a client repeats a call that it has given up. They may run at
+//! different replicas, in any order. So that none deletes a key with which another has won:
+//!
+//! - A call that finds the key [adopts](Enqueued::adoption) it, by writing it again, before it may succeed.
+//! - A call that fails [deletes](QueueEntry::withdraw) the key only if its own write is the last. If it has only
+//!   adopted the key, there must also be a predecessor, because an earlier call may hold the lock otherwise.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -13,6 +20,7 @@ use quorate_api::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
     TxnRequest, TxnResponse,
 };
+use quorate_api::mvccpb::KeyValue;
 use quorate_kv::{KvRange, KvSortOrder, KvSortTarget};
 use quorate_machine::{Rejection, StateImage};
 
@@ -43,8 +51,8 @@ pub struct Enqueued {
     pub header: ResponseHeader,
     /// The create revision of the waiter's key.
     pub create_revision: i64,
-    /// The key's value, if the key existed already.
-    existing_value: Option<Bytes>,
+    /// The key, if it existed already.
+    existing: Option<KeyValue>,
     pub is_first: bool,
 }
 
@@ -96,11 +104,27 @@ impl Queue {
 }
 
 impl Enqueued {
-    /// Whether the key existed already, with a value other than this one.
-    pub fn has_other_value(&self, value: &Bytes) -> bool {
-        self.existing_value
-            .as_ref()
-            .is_some_and(|existing| existing != value)
+    /// The revision of this call's write, unless the key existed already.
+    pub fn written_at(&self) -> Option<i64> {
+        self.existing.is_none().then_some(self.create_revision)
+    }
+
+    /// The transaction that adopts an existing key, and gives it a candidate's `value`. It does not succeed if the
+    /// key is gone, and the call must then join the queue again.
+    pub fn adoption(&self, entry: &QueueEntry, value: Option<&Bytes>, lease: i64) -> Option<TxnRequest> {
+        let existing = self.existing.as_ref()?;
+        if let Some(value) = value.filter(|value| **value != existing.value) {
+            return Some(entry.proclaim(value, lease));
+        }
+        // No call can withdraw a key that is first and was written twice.
+        let is_settled = self.is_first && existing.version > 1;
+        let rewrite = PutRequest {
+            key: entry.key.clone(),
+            ignore_value: true,
+            ignore_lease: true,
+            ..PutRequest::default()
+        };
+        (!is_settled).then(|| entry.if_still_queued(Request::RequestPut(rewrite)))
     }
 
     /// Parses the response to [`Queue::enqueue`]. `None` if it lacks the expected reads.
@@ -110,17 +134,17 @@ impl Enqueued {
             Some(Response::ResponseRange(range)) => Some(range),
             _ => None,
         });
-        let (create_revision, existing_value) = if response.succeeded {
+        let (create_revision, existing) = if response.succeeded {
             (header.revision, None)
         } else {
             let own = ranges.next()?.kvs.into_iter().next()?;
-            (own.create_revision, Some(own.value))
+            (own.create_revision, Some(own))
         };
         let first = ranges.next()?.kvs.into_iter().next()?;
         Some(Self {
             header,
             create_revision,
-            existing_value,
+            existing,
             is_first: first.create_revision == create_revision,
         })
     }
@@ -165,6 +189,34 @@ impl QueueEntry {
             key: self.key.clone(),
             ..DeleteRangeRequest::default()
         }))
+    }
+
+    /// A transaction that undoes the call which created or adopted the key at the revision `written_at`.
+    pub fn withdraw(&self, written_at: i64) -> TxnRequest {
+        let is_last_write = Compare {
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(written_at)),
+            ..create_revision_is(&self.key, 0)
+        };
+        let mut delete = self.dequeue();
+        if written_at != self.create_revision {
+            // A comparison of a range must hold for every key.
+            let is_first = Compare {
+                range_end: self.queue.end.clone(),
+                result: CompareResult::Greater.into(),
+                ..create_revision_is(&self.queue.prefix, self.create_revision - 1)
+            };
+            let unless_first = TxnRequest {
+                compare: vec![is_first],
+                success: Vec::new(),
+                failure: delete.success,
+            };
+            delete.success = vec![op(Request::RequestTxn(unless_first))];
+        }
+        TxnRequest {
+            compare: vec![is_last_write],
+            ..delete
+        }
     }
 
     /// A transaction that reads the waiter's key and then its predecessor's, at one revision.

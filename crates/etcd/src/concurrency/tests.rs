@@ -60,14 +60,14 @@ async fn waiters_acquire_the_lock_in_request_order() {
         .unlock(Request::new(unlock))
         .await;
     let header = unlocked.unwrap().into_inner().header.unwrap();
-    assert_eq!(header.revision, 7);
-    assert_eq!(acquired(second.await.unwrap()), (7, bytes("l/2")));
+    assert_eq!(header.revision, 8);
+    assert_eq!(acquired(second.await.unwrap()), (8, bytes("l/2")));
     assert!(!third.is_finished());
     // Revoking the lease releases the lock, as its expiry would.
     fixture
         .replica
         .apply_all([Command::Kv(KvCommand::RevokeLease { lease: 2 })]);
-    assert_eq!(acquired(third.await.unwrap()), (8, bytes("l/3")));
+    assert_eq!(acquired(third.await.unwrap()), (9, bytes("l/3")));
 }
 
 #[tokio::test]
@@ -111,6 +111,83 @@ async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
             "only the client's lease remains; a lease granted for the waiter is revoked"
         );
     }
+}
+
+/// Runs a call whose client has gone before the call reaches the replica.
+async fn abandoned_call(fixture: &LockFixture, lease: i64) {
+    let cancelled = CancellationToken::new();
+    cancelled.cancel();
+    let waiter = Waiter {
+        name: bytes("l"),
+        lease,
+        value: None,
+    };
+    let metadata = MetadataMap::new();
+    let result = fixture
+        .queues
+        .enqueue_and_wait(&metadata, waiter, &cancelled)
+        .await;
+    assert_eq!(error_of(result).0, Code::Cancelled);
+}
+
+/// With a paused clock, this returns once all other tasks wait.
+async fn settle() {
+    sleep(Duration::from_secs(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_clean_up_does_not_delete_the_key_that_a_retry_has_won() {
+    for calls in 1..=3 {
+        let fixture = LockFixture::with_leases(&[1]);
+        // Each call is the retry of the one before. The first writes at revision 2, and the second at 3.
+        for _ in 0..calls {
+            acquired(lock(&fixture, 1).await);
+        }
+        let entry = QueueEntry {
+            queue: Queue::of(b"l"),
+            key: bytes("l/1"),
+            create_revision: 2,
+        };
+        assert_eq!(fixture.replica.image().kv_revision().0, 1 + u64::min(calls, 2));
+        for written_at in [3, 2] {
+            let withdrawal = entry.withdraw(written_at);
+            fixture.queues.txn(&MetadataMap::new(), withdrawal).await.unwrap();
+        }
+        assert_eq!(fixture.has("l/1"), calls > 1, "{calls} calls");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_call_that_arrives_after_its_retry_changes_nothing() {
+    let fixture = LockFixture::with_leases(&[1, 2]);
+    acquired(lock(&fixture, 1).await);
+    let retry = spawn_lock(&fixture, request(2));
+    settle().await;
+    for lease in [1, 2] {
+        abandoned_call(&fixture, lease).await;
+    }
+    assert_eq!(fixture.replica.image().kv_revision().0, 3);
+    fixture.replica.apply_all([delete_command("l/1", "")]);
+    assert_eq!(acquired(retry.await.unwrap()).1, bytes("l/2"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_call_of_a_waiter_keeps_its_key_and_deletes_it_when_it_fails() {
+    let fixture = LockFixture::with_leases(&[1, 2]);
+    acquired(lock(&fixture, 1).await);
+    let mut previous = spawn_lock(&fixture, request(2));
+    for _ in 0..3 {
+        settle().await;
+        let retry = spawn_lock(&fixture, request(2));
+        settle().await;
+        previous.abort();
+        settle().await;
+        assert!(fixture.has("l/2") && !retry.is_finished());
+        previous = retry;
+    }
+    previous.abort();
+    settle().await;
+    assert!(!fixture.has("l/2"));
 }
 
 #[tokio::test(start_paused = true)]

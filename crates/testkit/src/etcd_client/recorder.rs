@@ -352,6 +352,8 @@ impl Recorder {
         }
         let with = |lease| Some(LockOptions::new().with_lease(lease));
         call!(self, lock("l", with(21)));
+        // A repeated call rewrites a key that is still unmodified, which etcd does not.
+        call!(self, put("l/15", "", Some(PutOptions::new().with_lease(21))));
         call!(self, lock("l", with(21)));
         // The second lock request waits for the first. Lock keys end with the lease id in hex: 21 is `l/15`.
         let mut other = self.client.clone();
@@ -370,7 +372,7 @@ impl Recorder {
         call!(self, leader("e"));
         let key = || {
             let key = LeaderKey::new().with_name("e").with_key("e/15");
-            key.with_rev(6).with_lease(21)
+            key.with_rev(7).with_lease(21)
         };
         let Some(mut observed) = open!(self, observe("e")) else {
             return;
@@ -381,7 +383,7 @@ impl Recorder {
         call!(self, proclaim("b", by(key())));
         let response = timeout(CALL_TIMEOUT, observed.message()).await;
         self.record("observed", &response);
-        call!(self, proclaim("c", by(key().with_rev(5))));
+        call!(self, proclaim("c", by(key().with_rev(6))));
         call!(self, resign(Some(ResignOptions::new().with_leader(key()))));
         call!(self, resign(Some(ResignOptions::new().with_leader(key()))));
         call!(self, proclaim("d", by(key())));
