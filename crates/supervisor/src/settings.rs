@@ -10,6 +10,8 @@ use std::time::Duration;
 use quorate_client::Client;
 use serde::{Deserialize, Serialize};
 
+const STOP_PERIOD_MIN: Duration = Duration::from_millis(600);
+
 /// Creates a client of the cluster. The supervisor needs a new client after a restore from a backup.
 pub type ClientFactory = Box<dyn Fn() -> Result<Client, String>>;
 
@@ -76,6 +78,30 @@ pub struct Service {
     pub stop_timeout: Duration,
     /// How long before the lease expires the stop begins when renewals fail.
     pub stop_margin: Duration,
+    /// The part of `stop_margin` that is kept for `on_standby`. Zero without that hook.
+    pub standby_time: Duration,
+}
+
+impl Service {
+    /// The part of the stop margin before `on_standby` must start. Even if that hook wants the whole margin, the
+    /// watchdog needs some time to react before the supervisor takes over.
+    fn stop_period(&self) -> Duration {
+        let rest = self.stop_margin.saturating_sub(self.standby_time);
+        rest.max(self.stop_margin.min(STOP_PERIOD_MIN))
+    }
+
+    /// How long before the lease expires the watchdog kills the program. That is halfway through the stop period,
+    /// whose second half allows for scheduling delays.
+    #[must_use]
+    pub fn kill_margin(&self) -> Duration {
+        self.stop_margin - self.stop_period() / 2
+    }
+
+    /// How long before the lease expires the supervisor stops the service, if the watchdog has not.
+    #[must_use]
+    pub fn takeover_margin(&self) -> Duration {
+        self.stop_margin - self.stop_period() * 3 / 4
+    }
 }
 
 /// A health check.
@@ -153,6 +179,26 @@ impl fmt::Display for Vip {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_program_is_killed_before_the_time_of_the_stop_hook_begins() {
+        // In milliseconds: the stop margin, the hook's time, the kill margin and the takeover margin.
+        for (margin, hook, want) in [
+            (0, 0, [0, 0]),
+            (200, 0, [100, 50]),
+            (600, 0, [300, 150]),
+            (6_000, 5_000, [5_500, 5_250]),
+            (12_000, 12_000, [11_700, 11_550]),
+        ] {
+            let service = Service {
+                stop_margin: Duration::from_millis(margin),
+                standby_time: Duration::from_millis(hook),
+                ..Service::default()
+            };
+            let margins = [service.kill_margin(), service.takeover_margin()];
+            assert_eq!(margins, want.map(Duration::from_millis), "{margin} {hook}");
+        }
+    }
 
     #[test]
     fn a_vip_is_a_unicast_address_with_an_optional_prefix() {

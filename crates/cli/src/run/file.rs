@@ -141,3 +141,65 @@ fn clap_error_message(error: clap::Error) -> String {
         _ => usage::to_failure(&error).to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::times::TTL_WITH_STOP_HOOK;
+
+    /// The TTL, the stop margin, the stop hook's time and the hook timeout, in milliseconds.
+    fn times(keys: &str) -> Result<[u128; 4], String> {
+        let text = format!("[roles.r]\n{}", keys.replace(", ", "\n"));
+        let settings = parse(&text, Some("a"))?.remove(0);
+        let service = settings.service;
+        let times = [
+            settings.ttl,
+            service.stop_margin,
+            service.standby_time,
+            service.hook_timeout,
+        ];
+        Ok(times.map(|time| time.as_millis()))
+    }
+
+    #[test]
+    fn the_default_times_hold_the_stop_hook() {
+        assert_eq!(times("on_active = 'x'"), Ok([3_000, 600, 0, 60_000]));
+        let default = [TTL_WITH_STOP_HOOK.as_millis(), 6_000, 5_000, 60_000];
+        for (keys, want) in [
+            ("", default),
+            ("program = ['x']", default),
+            (
+                "hook_timeout = '2m', standby_time = 5",
+                [10_000, 6_000, 5_000, 120_000],
+            ),
+            ("hook_timeout = 11", [20_000, 12_000, 11_000, 11_000]),
+            ("standby_time = '500ms'", [3_000, 1_500, 500, 60_000]),
+            (
+                "standby_time = 19, program = ['x']",
+                [30_000, 20_000, 19_000, 60_000],
+            ),
+            ("stop_margin = 9", [15_000, 9_000, 5_000, 60_000]),
+            ("ttl = 8", [8_000, 5_333, 5_000, 60_000]),
+            (
+                "ttl = 20, stop_margin = 12, hook_timeout = 12",
+                [20_000, 12_000, 12_000, 12_000],
+            ),
+        ] {
+            assert_eq!(times(&format!("on_standby = 'x', {keys}")), Ok(want), "{keys}");
+        }
+    }
+
+    #[test]
+    fn stated_times_that_do_not_hold_the_stop_hook_are_rejected() {
+        for keys in [
+            "ttl = 3",
+            "stop_margin = 4",
+            "hook_timeout = '1m'",
+            "ttl = 9, stop_margin = 6, hook_timeout = 7",
+            "ttl = 9, stop_margin = 6, hook_timeout = 6, program = ['x']",
+        ] {
+            let error = times(&format!("on_standby = 'x', {keys}")).unwrap_err();
+            assert!(error.contains("--standby-time"), "{keys}: {error}");
+        }
+    }
+}

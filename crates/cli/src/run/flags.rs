@@ -10,8 +10,9 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_config::value;
 use quorate_supervisor::{Check, Service, Settings, Vip};
 
+use super::times::{StatedTimes, TTL_MAX, check_standby_time};
+
 const DAY: Duration = Duration::from_secs(86_400);
-const STOP_MARGIN_MIN: Duration = Duration::from_millis(100);
 
 /// The flags that define what the holder runs or serves. At least one is required.
 pub(super) fn service_group() -> ArgGroup {
@@ -37,9 +38,10 @@ pub(super) struct RoleFlags {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = delay, requires = "preempt")]
     preempt_delay: Duration,
 
-    /// How long the holder may stay active without renewing its lease, from 1s to 30s
-    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = ttl)]
-    ttl: Duration,
+    /// How long the holder may stay active without renewing its lease, from 1s to 30s. The default is 3s. With
+    /// --on-standby it follows --stop-margin, and is 10s
+    #[arg(long, value_name = "DURATION", value_parser = ttl)]
+    ttl: Option<Duration>,
 
     /// A virtual IP address for the holder. May be repeated
     #[arg(long, value_name = "IP[/PREFIX]", group = "service", requires = "interface")]
@@ -66,16 +68,21 @@ pub(super) struct RoleFlags {
     #[arg(long, value_name = "COMMAND", group = "service", value_parser = NonEmptyStringValueParser::new())]
     on_change: Option<String>,
 
-    /// The time after which a hook is killed and counts as failed
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = positive)]
-    hook_timeout: Duration,
+    /// The time after which a hook is killed and counts as failed. The default is 1m
+    #[arg(long, value_name = "DURATION", value_parser = positive)]
+    hook_timeout: Option<Duration>,
+
+    /// The time that --on-standby needs. If the lease cannot be renewed, the hook gets this long before the role moves.
+    /// The default is --hook-timeout if you give that, and otherwise 5s
+    #[arg(long, value_name = "DURATION", value_parser = positive, requires = "on_standby")]
+    standby_time: Option<Duration>,
 
     /// The time between SIGTERM and SIGKILL in an orderly stop
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = delay)]
     stop_timeout: Duration,
 
-    /// If the lease cannot be renewed, send SIGTERM this long before it expires, and SIGKILL half as long
-    /// before it expires. The default is a fifth of --ttl
+    /// If the lease cannot be renewed, send SIGTERM this long before it expires. SIGKILL follows halfway to the
+    /// expiry, or to the start of --standby-time. The default is a fifth of --ttl, and at least 1s more than --standby-time
     #[arg(long, value_name = "DURATION", value_parser = positive)]
     stop_margin: Option<Duration>,
 
@@ -158,7 +165,7 @@ fn positive(text: &str) -> Result<Duration, String> {
 }
 
 fn ttl(text: &str) -> Result<Duration, String> {
-    duration(text, Duration::from_secs(1), Duration::from_secs(30))
+    duration(text, Duration::from_secs(1), TTL_MAX)
 }
 
 impl CheckFlags {
@@ -198,20 +205,20 @@ impl RoleFlags {
         for flags in check_flags {
             checks.extend(flags.into_checks(starts_service)?);
         }
-        let stop_margin = self.stop_margin.unwrap_or(self.ttl / 5);
-        // The margin is time reserved for stopping, so at least a third of the TTL must remain for renewals.
-        if !(STOP_MARGIN_MIN..=self.ttl * 2 / 3).contains(&stop_margin) {
-            return Err(format!(
-                "--stop-margin must be between {STOP_MARGIN_MIN:?} and two thirds of --ttl"
-            ));
-        }
+        let times = StatedTimes {
+            ttl: self.ttl,
+            stop_margin: self.stop_margin,
+            hook_timeout: self.hook_timeout,
+            standby_time: self.standby_time,
+        };
+        let times = times.complete(self.on_standby.is_some())?;
         for (index, vip) in self.vip.iter().enumerate() {
             if self.vip[..index].iter().any(|other| other.ip == vip.ip) {
                 return Err(format!("--vip {} is given twice", vip.ip));
             }
         }
         let host_name = || rustix::system::uname().nodename().to_string_lossy().into_owned();
-        Ok(Settings {
+        let settings = Settings {
             service: Service {
                 role,
                 candidate: name.unwrap_or_else(host_name),
@@ -220,12 +227,13 @@ impl RoleFlags {
                 interface: self.interface.unwrap_or_default(),
                 on_active: self.on_active,
                 on_standby: self.on_standby,
-                hook_timeout: self.hook_timeout,
+                hook_timeout: times.hook_timeout,
                 stop_timeout: self.stop_timeout,
-                stop_margin,
+                stop_margin: times.stop_margin,
+                standby_time: times.standby_time,
             },
             priority: self.priority,
-            ttl: self.ttl,
+            ttl: times.ttl,
             preempt_after: self.preempt.then_some(self.preempt_delay),
             checks,
             on_change: self.on_change,
@@ -236,6 +244,8 @@ impl RoleFlags {
                 Restart::Never => quorate_supervisor::Restart::Never,
             },
             backoff_max: self.backoff_max,
-        })
+        };
+        check_standby_time(&settings.service)?;
+        Ok(settings)
     }
 }

@@ -4,6 +4,7 @@
 mod file;
 mod flags;
 mod keepalived;
+mod times;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -30,7 +31,7 @@ Examples:
   quorate run --role scheduler -- ./scheduler --config scheduler.toml
   quorate run --role milvus --vip 192.0.2.10/24 --interface eth0 \\
       --check 'curl -sf 127.0.0.1:9091/healthz' -- milvus run standalone
-  quorate run --role db --ttl 20s --stop-margin 12s --hook-timeout 12s \\
+  quorate run --role db --standby-time 12s \\
       --on-active 'docker start db' --on-standby 'docker stop db'
   quorate run --from-keepalived /etc/keepalived/keepalived.conf >roles.toml
   quorate run --config roles.toml";

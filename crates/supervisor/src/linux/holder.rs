@@ -106,7 +106,10 @@ pub(super) async fn run_as_holder(
             // After a pause of this process (SIGSTOP), the watchdog's events must be read before the timer.
             biased;
             event = holder.watchdog.channel.receive::<WatchdogEvent>() => match event {
-                Some(WatchdogEvent::Stopped { program, result }) => return holder.outcome(program, result),
+                Some(WatchdogEvent::Stopped { program, result }) => {
+                    holder.warn_of_slow_hook();
+                    return holder.outcome(program, result);
+                }
                 Some(event) => holder.on_watchdog_event(event),
                 None => return holder.stop_without_watchdog(probe, "the watchdog died").await,
             },
@@ -153,7 +156,7 @@ impl Holder<'_> {
     fn watchdog_timeout_at(&self) -> BootTime {
         let service = &self.settings.service;
         match self.fenced_at {
-            None => self.deadline - service.stop_margin / 4,
+            None => self.deadline - service.takeover_margin(),
             Some(time) => time + KILL_TIMEOUT + service.hook_timeout + self.settings.ttl,
         }
     }
@@ -258,6 +261,21 @@ impl Holder<'_> {
             }
         }
         self.stop_reason = Some(reason);
+    }
+
+    /// The hook is not killed when its time is over, because the service would then run on.
+    fn warn_of_slow_hook(&self) {
+        let service = &self.settings.service;
+        let is_late = self
+            .fenced_at
+            .is_some_and(|time| (time + service.standby_time).has_passed());
+        if service.on_standby.is_some() && is_late {
+            tracing::warn!(
+                "--on-standby took longer than {:?}, so in a partition the successor would start before it ends; raise \
+                 --standby-time",
+                service.standby_time
+            );
+        }
     }
 
     /// Kills the watchdog and then the service. This process inherits the dead watchdog's children.

@@ -18,20 +18,6 @@ pub(super) fn validate(settings: &Settings) -> Result<(), String> {
 }
 
 pub(super) fn log_warnings(settings: &Settings) {
-    let service = &settings.service;
-    // The stop margin is the time from the start of a stop until the lease expires. Stopping the program may
-    // take half of it, and the `--on-standby` hook runs only afterwards.
-    let time_left = match service.program.is_empty() {
-        true => service.stop_margin,
-        false => service.stop_margin / 2,
-    };
-    if service.on_standby.is_some() && service.hook_timeout > time_left {
-        tracing::warn!(
-            "--on-standby may run for {:?}, but in a partition the role can move {time_left:?} after it starts, so what it \
-             stops could run on two hosts; raise --ttl and --stop-margin, and lower --hook-timeout",
-            service.hook_timeout
-        );
-    }
     if settings.preempt_after.is_none() && settings.checks.iter().any(|check| check.weight.is_some()) {
         tracing::warn!("without --preempt, a failing check with --check-weight does not move the role");
     }

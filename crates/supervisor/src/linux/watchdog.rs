@@ -190,9 +190,8 @@ impl Watchdog {
         self.deadline - self.service.stop_margin
     }
 
-    /// The service is killed halfway through `stop_margin`. The second half allows for scheduling delays.
     fn kill_time(&self) -> BootTime {
-        self.deadline - self.service.stop_margin / 2
+        self.deadline - self.service.kill_margin()
     }
 
     fn may_run(&self) -> Result<(), StopReason> {

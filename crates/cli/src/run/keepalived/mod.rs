@@ -30,7 +30,8 @@ const HOOK_DIFFERENCES: [(&str, &str); 2] = [
     ),
     (
         "notify_backup",
-        "runs for BACKUP at every start and whenever the role is lost, also at a fault or a stop",
+        "runs for BACKUP at every start and whenever the role is lost, also at a fault or a stop; it must finish \
+         within standby_time, which makes the takeover from a dead host slower",
     ),
 ];
 

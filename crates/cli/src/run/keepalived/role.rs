@@ -2,6 +2,8 @@
 
 use quorate_supervisor::Vip;
 
+use crate::run::times::TTL_WITH_STOP_HOOK;
+
 /// A tracked script or interface. `fall` and `rise` count consecutive failures and successes.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct HealthCheck {
@@ -65,8 +67,11 @@ impl ElectedRole {
         let mut lines = vec![
             format!("[{table}] # {}", self.instances.join(", ").escape_debug()),
             format!("priority = {}", i64::from(self.priority) + bonus),
-            format!("ttl = {}", duration(self.ttl_ms)),
         ];
+        // The default TTL follows the time of the stop hook.
+        if self.hook_script("BACKUP").is_none() || u128::from(self.ttl_ms) > TTL_WITH_STOP_HOOK.as_millis() {
+            lines.push(format!("ttl = {}", duration(self.ttl_ms)));
+        }
         if self.is_preempting {
             lines.push("preempt = true".to_owned());
             lines.push(format!("preempt_delay = {}", duration(self.preempt_delay_ms)));

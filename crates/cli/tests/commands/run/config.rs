@@ -25,6 +25,7 @@ fn role_table(role: &str, more: &str) -> String {
         "[roles.{role}]
         on_active = 'echo on $QUORATE_ROLE >>events'
         on_standby = '[ -z $QUORATE_FENCING_TOKEN ] || echo off $QUORATE_ROLE >>events'
+        standby_time = '500ms'
         on_change = 'echo $PPID >$QUORATE_ROLE.pid'
         {more}\n"
     )

@@ -89,7 +89,8 @@ fn frozen_before_the_start(scenario: &Scenario<'_>) {
 }
 
 fn watchdog_fails(scenario: &Scenario<'_>, signal: Signal) {
-    let hook = ["--on-standby", "echo standby $QUORATE_FENCING_TOKEN >>events"];
+    let hook = "echo standby $QUORATE_FENCING_TOKEN >>events";
+    let hook = ["--on-standby", hook, "--standby-time", "500ms"];
     let (mut a, first, _b) = scenario.run_pair(&[NO_STOP_TIMEOUT, &hook[..]].concat(), IGNORES_SIGTERM);
     kill_process(first.watchdog, signal).unwrap();
     scenario.wait_for_start("b", first.token);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::scenario::{Candidate, Scenario, WAIT, run_scenarios};
-use crate::test_cluster::{run, words};
+use crate::test_cluster::run;
 
 const ON_ACTIVE: &str = "echo active $QUORATE_CANDIDATE >>events";
 /// Records nothing at startup, when there is no fencing token yet.
@@ -24,7 +24,7 @@ async fn hooks_run_in_order_and_the_role_is_released_only_after_they_finish() {
         ("hanging-active-hook", hanging_active_hook),
         ("startup", startup),
         ("waiting-hook", hooks_wait_for_daemons),
-        ("margin", margin_warning),
+        ("frozen-holder", hook_of_a_holder_that_cannot_renew),
     ])
     .await;
 }
@@ -42,21 +42,38 @@ async fn checks_decide_which_candidates_are_eligible() {
 /// The holder keeps renewing its lease on the role while a hook runs for longer than the TTL.
 fn slow_hook(scenario: &Scenario<'_>) {
     let on_standby = format!(r#"[ -z "$QUORATE_FENCING_TOKEN" ] || sleep 5; {ON_STANDBY}"#);
-    let flags = ["--on-active", ON_ACTIVE, "--on-standby", &on_standby];
+    let flags = [
+        "--on-active",
+        ON_ACTIVE,
+        "--on-standby",
+        &on_standby,
+        "--standby-time",
+        "500ms",
+    ];
     let (mut a, first, _b) = scenario.run_pair(&flags, "trap 'echo term >>events; exit' TERM");
     a.signal(Signal::TERM);
     scenario.wait_for_start("b", first.token);
     let order = ["active a", "start a", "term", "standby a", "active b", "start b"];
     assert!(order.map(|event| scenario.wait_for_event(event)).is_sorted());
     a.exit_code();
-    assert!(a.log().contains("released the role"));
+    assert!(a.log().contains("released the role") && a.log().contains("raise --standby-time"));
 }
 
 /// If `quorate run` is killed, the standby hook still runs, and stops the daemon of the active hook.
 fn orphaned_hook(scenario: &Scenario<'_>) {
     let on_active = "sleep 600 & echo $! >daemon";
     let on_standby = "[ ! -e daemon ] || { kill $(cat daemon) && echo stopped the daemon >>events; }";
-    let a = scenario.run_candidate("a", &["--on-active", on_active, "--on-standby", on_standby]);
+    let a = scenario.run_candidate(
+        "a",
+        &[
+            "--on-active",
+            on_active,
+            "--on-standby",
+            on_standby,
+            "--standby-time",
+            "500ms",
+        ],
+    );
     a.wait_for_log("INFO active");
     a.signal(Signal::KILL);
     scenario.wait_for_event("stopped the daemon");
@@ -69,7 +86,16 @@ fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
         sleep 600 & echo $! >daemon";
     let mut a = scenario.run_candidate(
         "a",
-        &["--on-active", hook, "--on-standby", hook, "--restart", "never"],
+        &[
+            "--on-active",
+            hook,
+            "--on-standby",
+            hook,
+            "--standby-time",
+            "500ms",
+            "--restart",
+            "never",
+        ],
     );
     a.wait_for_log("INFO active");
     a.signal(Signal::TERM);
@@ -78,26 +104,19 @@ fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
     kill_process(last, Signal::KILL).unwrap();
 }
 
-/// `quorate run` warns if stopping may take longer than `--stop-margin`, the time before the lease expires.
-fn margin_warning(scenario: &Scenario<'_>) {
-    let flags = words("--on-standby true --ttl 9s --stop-margin 6s --hook-timeout");
-    let cases: [(&str, &[&str], bool); 3] = [
-        ("a", &["6s"], false),
-        ("b", &["7s"], true),
-        ("c", &["6s", "--", "sleep", "600"], true),
-    ];
-    for (name, more, is_warned) in cases {
-        let candidate = scenario.run_candidate(name, &[&flags[..], more].concat());
-        assert_eq!(
-            candidate.log().contains("could run on two hosts"),
-            is_warned,
-            "{name}"
-        );
-    }
+/// A frozen supervisor renews nothing, like one that is cut off. The program uses up its time before the hook.
+fn hook_of_a_holder_that_cannot_renew(scenario: &Scenario<'_>) {
+    let on_standby = format!(r#"[ -z "$QUORATE_FENCING_TOKEN" ] || sleep 2; {ON_STANDBY}"#);
+    let flags = ["--on-standby", &on_standby, "--standby-time", "3s"];
+    let (a, first, _b) = scenario.run_pair(&flags, "trap '' TERM");
+    a.signal(Signal::STOP);
+    scenario.wait_for_start("b", first.token);
+    assert!(scenario.wait_for_event("standby a") < scenario.wait_for_event("start b"));
 }
 
 fn failing_standby_hook(scenario: &Scenario<'_>) {
-    let (a, first, mut b) = scenario.run_pair(&["--on-standby", "test ! -e fail"], "");
+    let (a, first, mut b) =
+        scenario.run_pair(&["--on-standby", "test ! -e fail", "--standby-time", "500ms"], "");
     scenario.touch("fail");
     let crashed = Instant::now();
     kill_process_group(first.program, Signal::KILL).unwrap();
@@ -134,7 +153,8 @@ fn startup(scenario: &Scenario<'_>) {
     assert!(failed.err.contains("exited with code 3 at startup"), "{failed:?}");
 
     // A second `quorate run` with the same name must not run the standby hook, which would stop the service.
-    let flags = ["--on-standby", "echo standby $QUORATE_FENCING_TOKEN. >>events"];
+    let hook = "echo standby $QUORATE_FENCING_TOKEN. >>events";
+    let flags = ["--on-standby", hook, "--standby-time", "500ms"];
     let _a = scenario.run_candidate("a", &flags);
     let second = run(scenario.command("a", &flags));
     second.assert_failed(1, &flags);

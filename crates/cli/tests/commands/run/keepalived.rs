@@ -44,7 +44,6 @@ fn a_configuration_is_translated_and_each_untranslated_line_is_reported() {
     let expected = r#"
 [roles."vip-192.0.2.10"] # WEB
 priority = 160
-ttl = "1500ms"
 preempt = true
 preempt_delay = "0s"
 interface = "eth0"
@@ -74,6 +73,19 @@ weight = 10
         output.err
     );
     assert!(!format!("{output:?}").contains("secret"));
+}
+
+#[test]
+fn the_ttl_follows_the_advertisements_unless_a_stop_hook_needs_more() {
+    for (lines, want) in [
+        ("advert_int 0.5\nnotify_master x", Some("\"1500ms\"")),
+        ("advert_int 0.5\nnotify_backup x", None),
+        ("advert_int 5\nnotify_backup x", Some("\"15s\"")),
+    ] {
+        let output = translate(&format!("vrrp_instance A {{\n{lines}\n}}"));
+        let ttl = output.out.lines().find_map(|line| line.strip_prefix("ttl = "));
+        assert_eq!((output.code, ttl), (Some(0), want), "{output:?}");
+    }
 }
 
 #[test]
