@@ -5,6 +5,7 @@ mod role;
 mod syntax;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::Path;
 
 use quorate_supervisor::Vip;
@@ -88,9 +89,19 @@ impl Translator {
                 Some("it has no address and no hook".to_owned())
             } else if !role.vips.is_empty() && role.interface.is_empty() {
                 Some("it has no interface".to_owned())
+            } else if role.vips.is_empty() && !role.unicast_peers.is_empty() && role.unicast_source.is_none()
+            {
+                Some("add unicast_src_ip, so that all its hosts derive the same role name".to_owned())
             } else {
-                file::parse(&format!("{tables}\n{table}"), None).err()
+                file::parse(&format!("{tables}\n{table}"), Some("host")).err()
             };
+            if problem.is_none() && role.vips.is_empty() {
+                let name = role.name();
+                self.warn(
+                    role.line,
+                    format!("the role's name, {name}, must be the same on all its hosts, and unique in the cluster"),
+                );
+            }
             match problem {
                 Some(problem) => self.warn(role.line, format!("vrrp_instance is left out: {problem}")),
                 None => tables += &format!("\n{table}"),
@@ -156,6 +167,18 @@ impl Translator {
                 }
                 ["priority", value] => value.parse().ok().map(|value| role.priority = value),
                 ["virtual_router_id", value] => value.parse().ok().map(|value| role.router_id = value),
+                ["unicast_src_ip", value] => {
+                    value.parse().ok().map(|value| role.unicast_source = Some(value))
+                }
+                ["unicast_peer"] => {
+                    let peers = statement
+                        .block
+                        .iter()
+                        .map(|peer| peer.keyword().parse::<IpAddr>().ok());
+                    peers
+                        .collect::<Option<Vec<_>>>()
+                        .map(|peers| role.unicast_peers.extend(peers))
+                }
                 ["preempt_delay", value] => seconds_to_ms(value).map(|value| role.preempt_delay_ms = value),
                 ["advert_int", value] => {
                     seconds_to_ms(value).map(|value| role.ttl_ms = (3 * value).clamp(1_000, 30_000))
@@ -363,7 +386,7 @@ fn skip_reason(keyword: &str) -> &'static str {
             "is not supported: add them in on_active, and remove them in on_standby"
         }
         "interval" | "timeout" | "fall" | "rise" | "weight" | "interface" | "priority"
-        | "virtual_router_id" | "preempt_delay" | "advert_int" => {
+        | "virtual_router_id" | "preempt_delay" | "advert_int" | "unicast_src_ip" | "unicast_peer" => {
             "is left out: its value is invalid or not supported"
         }
         _ if starts_with(&["unicast_", "mcast_", "vrrp_mcast_"]) => {

@@ -1,5 +1,7 @@
 //! Formats a keepalived `vrrp_instance` as a `[roles.NAME]` table for `quorate run --config`.
 
+use std::net::IpAddr;
+
 use quorate_supervisor::Vip;
 
 use crate::run::times::TTL_WITH_STOP_HOOK;
@@ -36,6 +38,8 @@ pub(super) struct ElectedRole {
     /// The names of the `vrrp_instance`s. A sync group has several.
     pub(super) instances: Vec<String>,
     pub(super) router_id: u8,
+    pub(super) unicast_source: Option<IpAddr>,
+    pub(super) unicast_peers: Vec<IpAddr>,
     pub(super) interface: String,
     pub(super) vips: Vec<Vip>,
     pub(super) priority: u8,
@@ -48,11 +52,15 @@ pub(super) struct ElectedRole {
 }
 
 impl ElectedRole {
-    /// Names the role after its address, because instance names can differ between hosts, or be reused.
+    /// Names the role after its address, because instance names can differ between hosts, or be reused. A router id is
+    /// unique only among its peers, so the lowest of their addresses completes it.
     pub(super) fn name(&self) -> String {
-        match self.vips.iter().map(|vip| vip.ip).min() {
-            Some(ip) => format!("vip-{ip}"),
-            None => format!("vrrp-{}", self.router_id),
+        let hosts = self.unicast_peers.iter().chain(&self.unicast_source);
+        let lowest_host = hosts.min().filter(|_| !self.unicast_peers.is_empty());
+        match (self.vips.iter().map(|vip| vip.ip).min(), lowest_host) {
+            (Some(ip), _) => format!("vip-{ip}"),
+            (None, Some(host)) => format!("vrrp-{}-{host}", self.router_id),
+            (None, None) => format!("vrrp-{}", self.router_id),
         }
     }
 

@@ -89,6 +89,27 @@ fn the_ttl_follows_the_advertisements_unless_a_stop_hook_needs_more() {
 }
 
 #[test]
+fn pairs_without_an_address_that_share_a_router_id_get_different_roles() {
+    let host = |source: &str, peer: &str| {
+        translate(&format!(
+            "vrrp_instance A {{\nvirtual_router_id 51\n{source}\nunicast_peer {{\n{peer}\n}}\nnotify_master x\n}}"
+        ))
+    };
+    for (source, peer, want) in [
+        ("192.0.2.9", "192.0.2.10", "vrrp-51-192.0.2.9"),
+        ("192.0.2.10", "192.0.2.9 min_ttl 255", "vrrp-51-192.0.2.9"),
+        ("2001:DB8::2", "2001:db8:0::1", "vrrp-51-2001:db8::1"),
+    ] {
+        let output = host(&format!("unicast_src_ip {source}"), peer);
+        assert!(output.out.contains(&format!("[roles.\"{want}\"]")), "{output:?}");
+    }
+    // Each host would name the role after the other, and both would become active.
+    let output = host("", "192.0.2.9");
+    assert_eq!((output.code, output.out.as_str()), (Some(1), ""), "{output:?}");
+    assert!(output.err.contains("add unicast_src_ip"), "{output:?}");
+}
+
+#[test]
 fn a_sync_group_becomes_one_role_if_it_has_one_interface() {
     let instance = |name: &str, interface: &str, host: u8| {
         format!(
