@@ -99,6 +99,8 @@ pub const ELECTED_ROLES_MAX: usize = 256;
 pub const ROLE_CANDIDATES_MAX: usize = 16;
 /// Longest name of an elected role or its candidate, in bytes.
 pub const ROLE_NAME_BYTES_MAX: usize = 128;
+/// The characters of such a name besides ASCII letters and digits.
+pub const ROLE_NAME_PUNCTUATION: &str = "._:/@-";
 /// Shortest TTL of an elected role's candidate.
 pub const ROLE_TTL_MS_MIN: u64 = 1_000;
 /// Longest TTL of a candidate. A restored cluster waits this long before it grants an elected role.

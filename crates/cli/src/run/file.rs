@@ -6,12 +6,14 @@ use std::path::Path;
 use clap::Parser;
 use clap::error::{ContextKind, ErrorKind};
 use quorate_supervisor::Settings;
+use quorate_types::limits::ELECTED_ROLES_MAX;
 use toml::{Table, Value};
 
 use super::flags::{self, CheckFlags, RoleFlags};
 use crate::usage;
 
-pub(super) const BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Also for a keepalived.conf. A parsed file takes many times its size in memory.
+pub(super) const BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
@@ -57,6 +59,9 @@ pub(super) fn parse(text: &str, name: Option<&str>) -> Result<Vec<Settings>, Str
         Some(Value::Table(tables)) if !tables.is_empty() => tables,
         _ => return Err("expected at least one table [roles.NAME]".to_owned()),
     };
+    if tables.len() > ELECTED_ROLES_MAX {
+        return Err(format!("a cluster has at most {ELECTED_ROLES_MAX} roles"));
+    }
     let mut roles: Vec<Settings> = Vec::new();
     for (role, table) in tables {
         let settings = parse_role(&role, table, name).map_err(|error| format!("role {role:?}: {error}"))?;

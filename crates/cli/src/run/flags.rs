@@ -9,6 +9,7 @@ use clap::ArgGroup;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_config::value;
 use quorate_supervisor::{Check, Service, Settings, Vip};
+use quorate_types::limits::{ROLE_NAME_BYTES_MAX, ROLE_NAME_PUNCTUATION};
 
 use super::times::{StatedTimes, TTL_MAX, check_standby_time};
 
@@ -246,6 +247,29 @@ impl RoleFlags {
             backoff_max: self.backoff_max,
         };
         check_standby_time(&settings.service)?;
+        check_texts(&settings)?;
         Ok(settings)
     }
+}
+
+/// Rejects what the cluster or the kernel would reject later, when a reload has already stopped the service.
+fn check_texts(settings: &Settings) -> Result<(), String> {
+    let service = &settings.service;
+    for (flag, name) in [("--role", &service.role), ("--name", &service.candidate)] {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ROLE_NAME_PUNCTUATION.contains(c);
+        if !(1..=ROLE_NAME_BYTES_MAX).contains(&name.len()) || !name.chars().all(is_allowed) {
+            return Err(format!(
+                "{flag} must have 1 to {ROLE_NAME_BYTES_MAX} letters, digits and the characters {ROLE_NAME_PUNCTUATION}, \
+                 but is {name:?}"
+            ));
+        }
+    }
+    let hooks = [&service.on_active, &service.on_standby, &settings.on_change];
+    let checks = settings.checks.iter().map(|check| &check.command);
+    let scripts = hooks.into_iter().flatten().chain(checks).map(String::as_bytes);
+    let mut commands = scripts.chain(service.program.iter().map(|word| word.as_encoded_bytes()));
+    if commands.any(|command| command.contains(&0)) {
+        return Err("a command must not contain a zero byte".to_owned());
+    }
+    Ok(())
 }

@@ -10,8 +10,8 @@ mod tests;
 use bytes::Bytes;
 use quorate_state::{ValueRule, check_count, check_length, check_range, feature};
 use quorate_types::limits::{
-    ELECTED_ROLES_MAX, ROLE_CANDIDATES_MAX, ROLE_NAME_BYTES_MAX, ROLE_PREEMPT_AFTER_MS_MAX, ROLE_TTL_MS_MAX,
-    ROLE_TTL_MS_MIN,
+    ELECTED_ROLES_MAX, ROLE_CANDIDATES_MAX, ROLE_NAME_BYTES_MAX, ROLE_NAME_PUNCTUATION,
+    ROLE_PREEMPT_AFTER_MS_MAX, ROLE_TTL_MS_MAX, ROLE_TTL_MS_MIN,
 };
 
 use super::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
@@ -211,7 +211,8 @@ fn check_limits(txn: &Txn<'_>, role: &ElectedRole) -> Result<(), Rejection> {
 
 fn validate(heartbeat: &RoleHeartbeat) -> Result<(), Rejection> {
     for (parameter, name) in [("role", &heartbeat.role), ("name", &heartbeat.name)] {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:/@-".contains(&byte);
+        let is_allowed =
+            |byte: u8| byte.is_ascii_alphanumeric() || ROLE_NAME_PUNCTUATION.as_bytes().contains(&byte);
         if name.is_empty() {
             return Err(Rejection::invalid(parameter, ValueRule::Empty));
         }

@@ -1,6 +1,7 @@
 //! Monitors the supervisor's host, whether or not it holds the elected role: signals, the configuration file,
 //! the network interface and the host's health checks.
 
+use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -145,6 +146,11 @@ impl HostMonitor {
             return Ok(HostEvent::Changed);
         }
         preflight::validate(&settings)?;
+        // The current probe may be what occupies an unchanged port.
+        let is_new_port = |probe: &SocketAddr| old.probe.is_none_or(|old| old.port() != probe.port());
+        if let Some(probe) = settings.probe.filter(is_new_port) {
+            TcpListener::bind(probe).map_err(|error| format!("cannot listen on --probe: {error}"))?;
+        }
         tracing::info!("restarting, because the settings of the service have changed");
         self.pending_settings = Some(settings);
         Ok(HostEvent::Terminate(libc::SIGTERM))

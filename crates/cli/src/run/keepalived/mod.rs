@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use quorate_supervisor::Vip;
+use quorate_types::limits::ELECTED_ROLES_MAX;
 
 use self::role::{ElectedRole, HealthCheck};
 use self::syntax::Statement;
@@ -16,6 +17,8 @@ use super::file;
 use crate::exit::Failure;
 use crate::output::{self, text::escape_control_chars};
 
+/// The translation repeats a script wherever it is tracked, so a long line could multiply.
+const LINE_BYTES_MAX: usize = 4096;
 const DAY_SECONDS: f64 = 86_400.0;
 /// keepalived's states, and the keyword of the hook for each.
 const STATES: [(&str, &str); 4] = [
@@ -37,9 +40,7 @@ const HOOK_DIFFERENCES: [(&str, &str); 2] = [
 ];
 
 pub(super) fn print_translation(path: &Path) -> Result<(), Failure> {
-    let text = quorate_text_file::read(path, file::BYTES_MAX)
-        .map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
-    let statements = syntax::parse(&text);
+    let statements = read(path).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
     let mut translator = Translator::default();
     let tables = translator.translate(&statements);
     let mut comments = String::new();
@@ -52,6 +53,23 @@ pub(super) fn print_translation(path: &Path) -> Result<(), Failure> {
         return Err(Failure::Failed(error));
     }
     output::write(&format!("{comments}{tables}"))
+}
+
+fn read(path: &Path) -> Result<Vec<Statement>, String> {
+    let text = quorate_text_file::read(path, file::BYTES_MAX).map_err(|error| error.to_string())?;
+    if let Some(index) = text.lines().position(|line| line.len() > LINE_BYTES_MAX) {
+        return Err(format!("line {} has more than {LINE_BYTES_MAX} bytes", index + 1));
+    }
+    let statements = syntax::parse(&text);
+    let instances = statements
+        .iter()
+        .filter(|statement| statement.keyword() == "vrrp_instance");
+    if instances.count() > ELECTED_ROLES_MAX {
+        return Err(format!(
+            "it has more than {ELECTED_ROLES_MAX} instances, which is a cluster's limit for roles"
+        ));
+    }
+    Ok(statements)
 }
 
 #[derive(Default)]

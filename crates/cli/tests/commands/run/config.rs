@@ -60,7 +60,12 @@ fn reload_on_sighup(scenario: &Scenario<'_>) {
         scenario.wait_for_event(event);
     }
 
-    for mistake in [String::new(), role_table("kept", "priorty = 1")] {
+    let mistakes = [
+        String::new(),
+        role_table("kept", "priorty = 1"),
+        role_table("'a b'", ""),
+    ];
+    for mistake in mistakes {
         let errors = a.log().matches("keeping the current settings").count();
         write(&[mistake]);
         a.signal(Signal::HUP);
@@ -119,7 +124,9 @@ fn a_blocked_supervisor_stops_renewing(scenario: &Scenario<'_>) {
 fn an_invalid_file_is_reported() {
     let duplicate_vip =
         "[roles.a]\nvip = '192.0.2.1'\ninterface = 'x'\n[roles.b]\nvip = '192.0.2.1/24'\ninterface = 'x'";
-    let cases = [
+    let many_roles = String::from_iter((0..257).map(|role| format!("[roles.r{role}]\n")));
+    let large = "\n".repeat(1024 * 1024 + 1);
+    let cases: [(&str, &str); 13] = [
         ("", "at least one table"),
         ("priority = 1", "belongs in a table"),
         ("[roles.a]\nttl = ", "line 2"),
@@ -135,13 +142,23 @@ fn an_invalid_file_is_reported() {
             "required arguments",
         ),
         (duplicate_vip, "both have 192.0.2.1"),
+        (
+            "[roles.a]\nprogram = ['true']\nname = 'web 1'",
+            "--name must have",
+        ),
+        (
+            "[roles.a]\non_active = \"\\u0000\"",
+            "must not contain a zero byte",
+        ),
+        (&many_roles, "at most 256 roles"),
+        (&large, "more than 1048576 bytes"),
     ];
     let file = tempfile::NamedTempFile::new().unwrap();
     for (text, expected) in cases {
         fs::write(&file, text).unwrap();
         let arguments = ["run", "--config", file.path().to_str().unwrap()];
         let output = run_quorate(&arguments);
-        output.assert_failed(2, &[text]);
+        output.assert_failed(2, &[expected]);
         assert!(output.err.contains(expected), "{output:?}");
     }
 }

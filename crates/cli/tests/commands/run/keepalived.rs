@@ -126,7 +126,7 @@ fn a_sync_group_becomes_one_role_if_it_has_one_interface() {
 
 #[test]
 fn a_file_without_a_usable_instance_is_an_error() {
-    let nested = "{".repeat(100_000);
+    let nested = "{\n".repeat(100_000);
     for text in [
         "",
         "}}",
@@ -136,5 +136,18 @@ fn a_file_without_a_usable_instance_is_an_error() {
         let output = translate(text);
         assert_eq!((output.code, output.out.as_str()), (Some(1), ""), "{output:?}");
         assert!(output.err.contains("no vrrp_instance"), "{output:?}");
+    }
+}
+
+#[test]
+fn a_file_past_a_limit_is_rejected() {
+    for (text, expected) in [
+        ("#\n".repeat(600_000), "more than 1048576 bytes"),
+        ("x".repeat(4097), "line 1 has more than 4096 bytes"),
+        ("vrrp_instance A { }\n".repeat(257), "more than 256 instances"),
+    ] {
+        let output = translate(&text);
+        output.assert_failed(2, &[expected]);
+        assert!(output.err.contains(expected), "{output:?}");
     }
 }
