@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use crate::topology::{Leader, Route, Topology, TopologyView};
+use crate::topology::{Demand, Leader, Route, Topology, TopologyView};
 
 /// How long a call for the leader waits to learn of a new leader before it tries another replica. Replicas
 /// notify their clients one by one, so the notification may be late. Each further pause is longer.
@@ -39,6 +39,7 @@ pub(crate) enum Target {
 pub(crate) struct Router {
     /// The client's view of the cluster: the cached leader, and a route (connection) to each replica.
     views: watch::Receiver<Arc<TopologyView>>,
+    demand: Demand,
     target: Target,
     /// The leader version and the connection id of the last attempt at the leader that failed. A new path is
     /// tried at once, because the other replica that would be asked instead may be the forwarder that has failed.
@@ -68,6 +69,7 @@ impl Router {
         views.mark_changed();
         Self {
             views,
+            demand: topology.demand.clone(),
             target,
             failed_leader: None,
             last_tried: None,
@@ -315,6 +317,7 @@ impl Router {
                     ..route.clone()
                 });
             }
+            let _waiting = self.demand.add_call();
             self.views.changed().await.ok()?;
         }
     }

@@ -8,6 +8,7 @@
 mod backoff;
 mod breaker;
 mod connection;
+mod demand;
 mod ip_fallback;
 mod leader_probe;
 mod overdue;
@@ -28,6 +29,7 @@ use quorate_host::Network;
 use quorate_tls::ClientTls;
 use tokio::task::{AbortHandle, JoinSet};
 
+pub(crate) use demand::Demand;
 use ip_fallback::IpFallbackNetwork;
 pub(crate) use leader_probe::LATE_THRESHOLD;
 use path::keep_path;

@@ -24,6 +24,8 @@ use crate::timers::{REDIAL_HIDDEN_FACTOR, REDIAL_MAX, jittered};
 const WARN_AFTER: Duration = Duration::from_secs(10);
 /// A proxy's limit on requests can retire many connections a second, so this does not grow.
 const DELAY_AFTER_GOAWAY: Duration = Duration::from_millis(1);
+/// The longest delay while a call waits for a particular replica.
+const DELAY_ON_DEMAND: Duration = Duration::from_millis(200);
 
 type Attempt<'a> = BoxFuture<'a, Result<Connection, String>>;
 
@@ -48,10 +50,10 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         let (network, limit) = (network_after(failures, &network), backoff.response_timeout());
         let next_attempt = async {
             if let Some(delay) = delay {
-                let is_urgent = wait_to_redial(delay, &mut urgent_redials).await;
+                let is_urgent = wait_to_redial(&topology, delay, &mut urgent_redials).await;
                 if seems_dead && !is_urgent && topology.views.borrow().leader_route.is_some() {
                     let rest = jittered(REDIAL_MAX, entropy::random_fraction()).saturating_sub(delay);
-                    wait_to_redial(rest, &mut urgent_redials).await;
+                    wait_to_redial(&topology, rest, &mut urgent_redials).await;
                 }
             }
             connect(&topology, network, &address, limit).await
@@ -107,13 +109,22 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
 }
 
 /// Returns whether the redial has become urgent.
-async fn wait_to_redial(delay: Duration, urgent_redials: &mut watch::Receiver<u64>) -> bool {
+async fn wait_to_redial(
+    topology: &Topology,
+    delay: Duration,
+    urgent_redials: &mut watch::Receiver<u64>,
+) -> bool {
+    let demanded = async {
+        sleep(jittered(DELAY_ON_DEMAND, entropy::random_fraction())).await;
+        topology.demand.wait_for_call().await;
+    };
     tokio::select! {
         biased;
         Ok(()) = urgent_redials.changed() => {
             sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await;
             true
         }
+        () = demanded => true,
         () = sleep(delay) => false,
     }
 }

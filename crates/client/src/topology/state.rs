@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tonic::Request;
 
 use super::breaker::Breaker;
+use super::demand::Demand;
 use super::report::{Leader, ReplicaReport};
 use super::tracker::LeaderTracker;
 use crate::login::Login;
@@ -84,6 +85,7 @@ pub(crate) struct Topology {
     pub(super) addresses_to_dial: watch::Sender<BTreeSet<String>>,
     /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
     urgent_redials: watch::Sender<u64>,
+    pub(crate) demand: Demand,
     /// Signalled while something waits for the leader. The client is then hurried for a while.
     pub(super) hurry_wanted: Notify,
     pub(super) is_hurried: AtomicBool,
@@ -120,6 +122,7 @@ impl Topology {
             leaders: watch::Sender::new(None),
             latest_leader: watch::Sender::new(None),
             urgent_redials: watch::Sender::new(0),
+            demand: Demand::default(),
             overdue_response: Notify::new(),
             hurry_wanted: Notify::new(),
             is_hurried: AtomicBool::new(false),

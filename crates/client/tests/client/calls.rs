@@ -209,6 +209,24 @@ async fn a_paged_listing_continues_after_a_leader_change() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_reaches_a_replica_soon_after_its_restart() {
+    let cluster = Cluster::of_three().await;
+    let client = cluster.client();
+    for seconds_down in [1, 3, 20] {
+        client.cluster().status(NodeId(2)).await.expect("a response");
+        cluster.kill(2);
+        sleep(Duration::from_secs(seconds_down)).await;
+        let restart = async {
+            sleep(Duration::from_millis(300)).await;
+            cluster.restart(2).await;
+        };
+        let impatient = client.with_deadline(Duration::from_millis(600)).cluster();
+        let (status, ()) = tokio::join!(impatient.status(NodeId(2)), restart);
+        status.expect("a response");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn status_goes_to_the_named_replica() {
     let cluster = Cluster::of_three().await;
     let client = cluster.client();
