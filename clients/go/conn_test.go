@@ -166,8 +166,8 @@ func TestAnotherClusterIsNotFollowed(t *testing.T) {
 	f := newFake(t, Config{})
 	route := f.conn.topology.wait(f.ctx)
 	leader := &wire.LeaderHint{NodeId: 2, Term: 9, Address: f.members[1].ClientAddress}
-	err := f.conn.topology.apply(&wire.Topology{ClusterId: []byte("other"), Leader: leader}, nil, &replica{})
-	equal(t, err != nil, true)
+	other := &connection{firstReport: &wire.Topology{ClusterId: []byte("other"), Leader: leader}}
+	equal(t, f.conn.topology.watch(other, &replica{}), errOtherCluster)
 	equal(t, f.conn.topology.wait(f.ctx), route)
 }
 

@@ -32,6 +32,7 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 			held.stop()
 			held = t.startWatcher(conn, r)
 		default:
+			t.vote.record(address, "")
 			t.mu.Lock()
 			r.err = err
 			t.mu.Unlock()
@@ -128,6 +129,9 @@ func (t *topology) watch(conn *connection, r *replica) error {
 	})
 	defer overdue.Stop()
 	for report := conn.firstReport; ; {
+		if err := t.vote.admit(t.ctx, conn.address, report.ClusterId); err != nil {
+			return err
+		}
 		if err := t.apply(report, conn, r); err != nil {
 			return err
 		}

@@ -24,6 +24,7 @@ const (
 	redialMax       = 5 * time.Second
 	redialHidden    = time.Minute
 	timerSlack      = 100 * time.Millisecond
+	seedWait        = time.Second
 	openTimeout     = 12 * time.Second
 	tokenFirst      = time.Second
 	tokenRetry      = 10 * time.Second

@@ -29,6 +29,7 @@ func TestTheTimersAreThoseOfTheManual(t *testing.T) {
 		"redial_min":       redialMin,
 		"redial":           redial,
 		"redial_max":       redialMax,
+		"seed_wait":        seedWait,
 		"timer_slack":      timerSlack,
 		"open_timeout":     openTimeout,
 		"token_first":      tokenFirst,

@@ -52,6 +52,7 @@ type topology struct {
 	ctx       context.Context
 	cancel    context.CancelFunc
 	seeds     []string
+	vote      *seedVote
 	transport credentials.TransportCredentials
 	options   []grpc.DialOption
 	watchers  sync.WaitGroup
@@ -79,6 +80,7 @@ type topology struct {
 
 func newTopology(seeds []string, transport credentials.TransportCredentials, options []grpc.DialOption) *topology {
 	t := &topology{seeds: seeds, transport: transport, options: options, replicas: map[string]*replica{}, routed: make(chan struct{})}
+	t.vote = newSeedVote(seeds)
 	t.connected = make(chan struct{}, 1)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.mu.Lock()
@@ -281,6 +283,7 @@ func (t *topology) hurryIfAlone(r *replica) {
 	}
 }
 
+// apply takes a report that the vote has admitted.
 func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -291,9 +294,6 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 			return r.err
 		}
 		return nil
-	}
-	if t.cluster != nil && !bytes.Equal(t.cluster, report.ClusterId) {
-		return errors.New("belongs to another cluster; after a restore, restart this client")
 	}
 	if r.conn != conn && conn.leader == 0 {
 		notify(t.connected)

@@ -95,6 +95,7 @@ mod tests {
             ("redial_max", REDIAL_MAX),
             ("redial_hidden", REDIAL_HIDDEN_FACTOR * REDIAL_MAX),
             ("timer_slack", TIMER_SLACK),
+            ("seed_wait", quorate_types::SEED_WAIT),
             ("open_timeout", OPEN_TIMEOUT),
             ("reopen_max", REOPEN_MAX),
             ("token_first", TOKEN_FIRST),

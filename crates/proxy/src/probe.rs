@@ -112,12 +112,15 @@ impl Prober {
                 biased;
                 Some(result) = attempts.next() => match result {
                     Ok(Some(connection)) => return connection,
-                    Err(error) if !logged.contains(&error) => {
-                        tracing::warn!(address = self.address, error, "no connection to a replica");
-                        logged.swap(0, 1);
-                        logged[0] = error;
+                    Ok(None) => {}
+                    Err(error) => {
+                        seeds::record_vote(&self.replicas, &self.address, None);
+                        if !logged.contains(&error) {
+                            tracing::warn!(address = self.address, error, "no connection to a replica");
+                            logged.swap(0, 1);
+                            logged[0] = error;
+                        }
                     }
-                    _ => {}
                 },
                 () = sleep_until(next_dial) => {
                     attempts.push(self.dial(count));
@@ -156,7 +159,7 @@ impl Prober {
             attempt,
         )
         .await?;
-        seeds::adopt_if_first(replicas, &report).await;
+        seeds::adopt_if_chosen(replicas, address, &report).await;
         replicas.on_report(&report)?;
         let member = report.members.get(address);
         // An IP address may now belong to another member, whose own prober will find it.

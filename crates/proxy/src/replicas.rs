@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_host::Network;
+use quorate_types::SeedVote;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep};
 
@@ -44,6 +45,7 @@ impl Selection {
 pub(crate) struct ReplicaMonitor {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) seeds: Vec<String>,
+    pub(crate) seed_vote: watch::Sender<SeedVote>,
     state: Mutex<State>,
     selection: watch::Sender<Selection>,
     generation: watch::Sender<u64>,
@@ -75,6 +77,7 @@ impl ReplicaMonitor {
         };
         Self {
             network,
+            seed_vote: watch::Sender::new(SeedVote::new(seeds.iter().cloned())),
             seeds,
             state: Mutex::new(state),
             selection: watch::Sender::default(),
@@ -205,6 +208,13 @@ impl ReplicaMonitor {
 
     pub(crate) fn adopt(&self, report: &ReplicaReport) {
         let mut state = self.state();
+        if state
+            .adopted
+            .as_ref()
+            .is_some_and(|adopted| adopted.cluster == report.cluster)
+        {
+            return;
+        }
         let Some(old) = state.adopted.replace(report.clone()) else {
             tracing::info!(cluster = %report.cluster, "found the cluster");
             return;
@@ -225,7 +235,11 @@ impl ReplicaMonitor {
     pub(crate) fn check_cluster(&self, report: &ReplicaReport) -> Result<(), String> {
         match &self.state().adopted {
             Some(adopted) if adopted.cluster == report.cluster => Ok(()),
-            _ => Err(format!("it belongs to another cluster, {}", report.cluster)),
+            Some(_) => Err(format!("it belongs to another cluster, {}", report.cluster)),
+            None => Err(format!(
+                "it belongs to cluster {}, but the seeds have no majority for one cluster",
+                report.cluster
+            )),
         }
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use quorate_host::Network;
+use quorate_types::{ClusterId, SEED_WAIT, SeedVote};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::{DisconnectSignal, Http2Connection, ReplicaReport};
@@ -22,8 +23,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// How long DNS may still return a freed address. Kubernetes caches a record for 30 s.
 const STALE_DNS_MAX: Duration = Duration::from_secs(60);
-/// At startup, a cluster that lists no seed as a member waits this long for one that does.
-const FIRST_CLUSTER_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) async fn resolve(network: &dyn Network, address: &str) -> Result<Vec<SocketAddr>, String> {
     let resolved = timeout(DNS_TIMEOUT, network.resolve(address)).await;
@@ -32,12 +31,38 @@ pub(crate) async fn resolve(network: &dyn Network, address: &str) -> Result<Vec<
         .map_err(|error| error.to_string())
 }
 
-/// Until a cluster is adopted, only seeds are dialled, so `report` then comes from one.
-pub(crate) async fn adopt_if_first(replicas: &ReplicaMonitor, report: &ReplicaReport) {
-    if replicas.adopted().is_none() && replicas.seeds.len() > 1 && !report.lists_any(&replicas.seeds) {
-        sleep(FIRST_CLUSTER_DELAY).await;
+/// Records the cluster at `address`, or `None` for a failure.
+pub(crate) fn record_vote(replicas: &ReplicaMonitor, address: &str, cluster: Option<ClusterId>) {
+    replicas.seed_vote.send_modify(|vote| {
+        if vote.record(address, cluster) {
+            tracing::warn!(
+                "a seed leads to another cluster than the rest: {}",
+                vote.describe()
+            );
+        }
+    });
+}
+
+/// Waits briefly for the other seeds, and adopts the cluster of `report` if they choose it.
+pub(crate) async fn adopt_if_chosen(replicas: &ReplicaMonitor, address: &str, report: &ReplicaReport) {
+    record_vote(replicas, address, Some(report.cluster));
+    let votes = &replicas.seed_vote;
+    let chosen = async {
+        // This cannot fail, because `replicas` holds the sender.
+        let _ = votes.subscribe().wait_for(|vote| vote.chosen().is_some()).await;
+    };
+    if timeout(SEED_WAIT, chosen).await.is_err() {
+        votes.send_modify(SeedVote::end_wait);
     }
-    if replicas.adopted().is_none() {
+    let (chosen, majority) = {
+        let vote = votes.borrow();
+        (vote.chosen(), vote.overruled_by())
+    };
+    // After the proxy has followed its seeds to a third cluster, the vote is outdated.
+    let is_vote_current = replicas
+        .adopted()
+        .is_none_or(|adopted| Some(adopted.cluster) == chosen);
+    if is_vote_current && majority.or(chosen) == Some(report.cluster) {
         replicas.adopt(report);
     }
 }
@@ -115,8 +140,6 @@ fn successor<'a>(
 
 #[cfg(test)]
 mod tests {
-    use quorate_types::ClusterId;
-
     use super::*;
 
     /// Each letter of `members` is an address.

@@ -12,6 +12,7 @@ mod log_clock;
 mod member;
 mod position;
 pub mod sabotage;
+mod seed_vote;
 mod sequences;
 pub mod text;
 mod timestamp;
@@ -22,5 +23,6 @@ pub use id::{BootId, ClientId, ClusterId, Epoch, Incarnation, LogTime, NodeId, P
 pub use log_clock::{ClockReadings, LogClock};
 pub use member::{AddressError, Member, MemberName, NameError, check_address};
 pub use position::{Index, Position, Term};
+pub use seed_vote::{SEED_WAIT, SeedVote};
 pub use sequences::SequenceTracker;
 pub use timestamp::Timestamp;

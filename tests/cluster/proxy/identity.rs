@@ -38,6 +38,19 @@ async fn a_cluster_at_a_freed_address_is_not_served() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_majority_of_the_seeds_chooses_the_cluster_even_if_it_starts_last() {
+    let network = MemoryNetwork::default();
+    let _theirs = network.cluster(&["other"], 9, MemoryLatency::default()).await;
+    let _proxy = network.proxy(&["other", "a", "b"]).await;
+    KvClient::new(network.channel()).put(put("key")).await.unwrap();
+    let _ours = network
+        .cluster(&["a", "b", "c"], 1, MemoryLatency::default())
+        .await;
+    sleep(10 * SECOND).await;
+    assert_eq!(super::get(&network.channel(), "key").await, None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_address_that_is_reused_between_the_probe_and_the_dial_is_not_used() {
     let network = MemoryNetwork::default();
     let _ours = network.cluster(&["a"], 1, MemoryLatency::default()).await;

@@ -22,6 +22,7 @@ from .hurry import Hurry
 from .path import Paths
 from .path_trial import Trials
 from .redial import Redialer
+from .seed_vote import SeedVote
 from .waiting import wait_at_most
 
 log = logging.getLogger(__name__)
@@ -96,9 +97,6 @@ class Replica:
     def uses(self, channel: grpc.aio.Channel) -> bool:
         return self.connection is not None and self.connection.channel is channel
 
-    def on_failure(self, why: str) -> None:
-        self.state = why
-
     def describe(self) -> str:
         return "no response" if self.connection and not self.connection.is_reporting else self.state
 
@@ -119,6 +117,7 @@ class Topology:
         # The seeds are addresses for operators. The members' own addresses would deny this client's calls.
         self._stays_at_seeds = False
         self._replicas: dict[str, Replica] = {}
+        self._vote = SeedVote(seeds)
         self._cluster_id = b""
         self._leader = LeaderHint()
         self._warned_at = 0.0
@@ -272,13 +271,17 @@ class Topology:
             replica.redialer = Redialer(
                 Dialer(address, self._tls, self._options),
                 watch=partial(self._watch, replica=replica),
-                on_failure=replica.on_failure,
+                on_failure=partial(self._on_failure, address, replica),
                 on_lost=partial(self._hurry_if_alone, replica),
                 any_responds=lambda: bool(self.connections()),
                 has_leader=lambda: self.route is not None,
                 may_be_hidden=lambda: not self.had_direct_path and address not in self._seeds,
             )
         return self._replicas[address]
+
+    def _on_failure(self, address: str, replica: Replica, why: str) -> None:
+        replica.state = why
+        self._vote.record(address, b"")
 
     async def _watch(self, connection: Connection, replica: Replica) -> None:
         def report_overdue() -> None:
@@ -288,6 +291,7 @@ class Topology:
         report = connection.first_report
         try:
             while not connection.reports.cancelled():
+                await self._vote.admit(connection.address, report.cluster_id)
                 self._apply(report, connection, replica)
                 overdue = asyncio.get_running_loop().call_later(timers.REPORT_INTERVAL, report_overdue)
                 report = await connection.next_report()
@@ -320,8 +324,6 @@ class Topology:
             if self._cluster_id and not self.had_direct_path:
                 raise ValueError(replica.state)
             return
-        if self._cluster_id not in (b"", report.cluster_id):
-            raise ValueError("belongs to another cluster; after a restore, restart this client")
         self._cluster_id = report.cluster_id
         is_new = not replica.connection
         replica.connection, replica.node_id, replica.state = connection, report.node_id, "responds"

@@ -81,7 +81,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     let log = NonBlockingLog::start(false)?;
     let writer = log.clone();
     tracing_subscriber::fmt()
-        .with_env_filter("off,quorate_supervisor=info")
+        .with_env_filter("off,quorate_supervisor=info,quorate_client::topology::tracker=warn")
         .with_writer(move || writer.clone())
         .with_ansi(io::stderr().is_terminal())
         .with_target(false)

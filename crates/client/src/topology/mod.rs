@@ -57,6 +57,7 @@ pub(crate) async fn maintain_connections(
         biased;
         () = dial_addresses(Arc::clone(&topology), Arc::clone(&network)) => {}
         () = keep_path(&topology, &network) => {}
+        () = topology.limit_seed_wait() => {}
     }
 }
 

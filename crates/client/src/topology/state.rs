@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_api::v1;
-use quorate_types::{ClusterId, NodeId};
+use quorate_types::{ClusterId, NodeId, SEED_WAIT};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::Request;
@@ -14,6 +14,7 @@ use super::breaker::Breaker;
 use super::demand::Demand;
 use super::report::{Leader, ReplicaReport};
 use super::tracker::LeaderTracker;
+use crate::deadline::lenient_sleep;
 use crate::login::Login;
 use crate::transport::Transport;
 
@@ -90,6 +91,8 @@ pub(crate) struct Topology {
     pub(super) hurry_wanted: Notify,
     pub(super) is_hurried: AtomicBool,
     pub(super) overdue_response: Notify,
+    /// Signalled when a seed has named its cluster, and the others are awaited.
+    early_report: Notify,
     /// Set by the first candidate for a role. A role leaves no time for the waits that spare a slow leader.
     has_candidate: AtomicBool,
     pub(super) replicas_report_ips: AtomicBool,
@@ -103,6 +106,8 @@ pub(crate) struct Topology {
 struct State {
     tracker: LeaderTracker,
     links: BTreeMap<Arc<str>, Link>,
+    /// The latest report of each connection, until the seeds have chosen a cluster.
+    early_reports: BTreeMap<Arc<str>, (Link, ReplicaReport)>,
     last_connection_id: u64,
     closed: bool,
 }
@@ -115,6 +120,7 @@ impl Topology {
             state: Mutex::new(State {
                 tracker,
                 links: BTreeMap::new(),
+                early_reports: BTreeMap::new(),
                 last_connection_id: 0,
                 closed: false,
             }),
@@ -124,6 +130,7 @@ impl Topology {
             urgent_redials: watch::Sender::new(0),
             demand: Demand::default(),
             overdue_response: Notify::new(),
+            early_report: Notify::new(),
             hurry_wanted: Notify::new(),
             is_hurried: AtomicBool::new(false),
             has_candidate: AtomicBool::new(false),
@@ -212,27 +219,28 @@ impl Topology {
     }
 
     pub(super) fn on_report(&self, link: &Link, report: ReplicaReport) {
-        let address = &link.address;
-        let reported_leader = report.leader.as_ref().map(|leader| leader.node);
         self.change(|state| {
-            if link.is_detour {
-                state.tracker.prefer(address);
+            if state.tracker.cluster_id().is_none() && report.cluster.is_some() {
+                let early = (link.clone(), report.clone());
+                state.early_reports.insert(Arc::clone(&link.address), early);
+                self.early_report.notify_one();
             }
-            if state.tracker.on_report(address, report) {
-                let link = Link {
-                    reported_leader,
-                    ..link.clone()
-                };
-                state.links.insert(Arc::clone(address), link);
-            } else {
-                state.links.remove(address);
-            }
+            state.apply_report(link, report);
         });
+    }
+
+    /// Ends the wait for silent seeds in time. Never returns.
+    pub(super) async fn limit_seed_wait(&self) {
+        self.early_report.notified().await;
+        lenient_sleep(SEED_WAIT).await;
+        self.change(|state| state.tracker.end_seed_wait());
+        std::future::pending().await
     }
 
     pub(super) fn on_connection_lost(&self, address: &str, why: String) {
         self.change(|state| {
             state.links.remove(address);
+            state.early_reports.remove(address);
             state.tracker.on_connection_lost(address, why);
         });
     }
@@ -240,6 +248,7 @@ impl Topology {
     pub(super) fn on_address_removed(&self, address: &str) {
         self.change(|state| {
             state.links.remove(address);
+            state.early_reports.remove(address);
             state.tracker.on_address_removed(address);
         });
     }
@@ -310,6 +319,7 @@ impl Topology {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
+        state.apply_early_reports();
         let view = state.view();
         self.views.send_if_modified(|old| {
             let modified = !old.is_same_as(&view);
@@ -338,6 +348,31 @@ fn set_if_changed<T: PartialEq>(old: &mut T, new: T) -> bool {
 }
 
 impl State {
+    fn apply_report(&mut self, link: &Link, report: ReplicaReport) {
+        let address = &link.address;
+        let reported_leader = report.leader.as_ref().map(|leader| leader.node);
+        if link.is_detour {
+            self.tracker.prefer(address);
+        }
+        if self.tracker.on_report(address, report) {
+            let link = Link {
+                reported_leader,
+                ..link.clone()
+            };
+            self.links.insert(Arc::clone(address), link);
+        } else {
+            self.links.remove(address);
+        }
+    }
+
+    fn apply_early_reports(&mut self) {
+        if self.tracker.cluster_id().is_some() {
+            for (link, report) in std::mem::take(&mut self.early_reports).into_values() {
+                self.apply_report(&link, report);
+            }
+        }
+    }
+
     fn view(&self) -> TopologyView {
         let cached_leader = self.tracker.leader().cloned();
         let leader_version = self.tracker.leader_version();

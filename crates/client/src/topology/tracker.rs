@@ -3,20 +3,21 @@
 //! - The cached leader is the one with the highest rank (term, then node id) in any report.
 //! - That leader is suspect once its connection breaks or it denies that it leads, and is then not used.
 //!   Only its own report or a higher rank ends the suspicion, as other replicas' reports may be outdated.
-//! - Only the first cluster that responds is accepted, so seeds of two clusters cannot be mixed.
+//! - Only the cluster that the [`SeedVote`] has chosen is accepted, and none once that choice is overruled.
 //! - Seeds are dialled until the members' own addresses respond, and again when no such address responds.
+//!   All are dialled until the vote is final.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::v1;
-use quorate_types::{ClusterId, NodeId, Term};
+use quorate_types::{ClusterId, NodeId, SeedVote, Term};
 
 use super::report::{Leader, MEMBERS_MAX, ReplicaReport};
 
 #[derive(Debug)]
 pub(super) struct LeaderTracker {
     seeds: BTreeSet<String>,
-    cluster: Option<ClusterId>,
+    vote: SeedVote,
     states: BTreeMap<String, AddressState>,
     /// The address of a detour. While it responds, it takes precedence over its replica's own addresses.
     preferred: Option<String>,
@@ -41,9 +42,10 @@ struct AddressState {
 
 impl LeaderTracker {
     pub(super) fn new(seeds: impl IntoIterator<Item = String>) -> Self {
+        let seeds = BTreeSet::from_iter(seeds);
         Self {
-            seeds: seeds.into_iter().collect(),
-            cluster: None,
+            vote: SeedVote::new(seeds.iter().cloned()),
+            seeds,
             states: BTreeMap::new(),
             preferred: None,
             members: Vec::new(),
@@ -59,16 +61,24 @@ impl LeaderTracker {
 
     /// Applies a report received at `address`. Returns false if the sender is not in this client's cluster.
     pub(super) fn on_report(&mut self, address: &str, report: ReplicaReport) -> bool {
-        let last_error = match (self.cluster, report.cluster) {
+        if self.vote.record(address, report.cluster) {
+            tracing::warn!(
+                "a seed leads to another cluster than the rest: {}",
+                self.vote.describe()
+            );
+        }
+        let last_error = match (self.vote.chosen(), report.cluster) {
             (_, None) => Some("has not joined a cluster yet".to_owned()),
+            (None, Some(theirs)) => Some(format!(
+                "belongs to cluster {theirs}, but the seeds have no majority for one cluster"
+            )),
             (Some(ours), Some(theirs)) if ours != theirs => Some(format!(
                 "belongs to cluster {theirs}, but this client talks to {ours}; create a new client for \
                  the other cluster"
             )),
-            (_, Some(theirs)) => {
-                self.cluster = Some(theirs);
-                None
-            }
+            (Some(ours), Some(_)) => self.vote.overruled_by().map(|majority| {
+                format!("belongs to cluster {ours}, but most seeds lead to {majority}; create a new client")
+            }),
         };
         if last_error.is_some() {
             self.mark_unresponsive(address, last_error);
@@ -91,7 +101,11 @@ impl LeaderTracker {
 
     /// Learns the leader from the report of a connection that is not in use.
     pub(super) fn on_trial_report(&mut self, report: &ReplicaReport) {
-        if let Some(leader) = report.leader.clone().filter(|_| report.cluster == self.cluster) {
+        if let Some(leader) = report
+            .leader
+            .clone()
+            .filter(|_| report.cluster == self.cluster_id())
+        {
             self.on_leader_hint(leader);
         }
     }
@@ -115,11 +129,16 @@ impl LeaderTracker {
     }
 
     pub(super) fn cluster_id(&self) -> Option<ClusterId> {
-        self.cluster
+        self.vote.chosen()
+    }
+
+    pub(super) fn end_seed_wait(&mut self) {
+        self.vote.end_wait();
     }
 
     /// Records that the connection to `address` broke or could not be made.
     pub(super) fn on_connection_lost(&mut self, address: &str, why: String) {
+        self.vote.record(address, None);
         self.mark_unresponsive(address, Some(why));
     }
 
@@ -217,7 +236,7 @@ impl LeaderTracker {
                 Some(node) => self.other_responding_address(node, seed).is_none(),
                 None => !all_members_respond && !state.is_some_and(|state| state.redundant),
             };
-            if !any_member_responds || useful {
+            if !any_member_responds || useful || !self.vote.is_final() {
                 addresses.insert(seed.clone());
             }
         }

@@ -56,6 +56,7 @@ fn following(node: u64, leader: u64, term: u64) -> Event {
 
 fn tracker_after(steps: &[Event]) -> LeaderTracker {
     let mut tracker = LeaderTracker::new([1, 2, 3].map(advertised_address));
+    tracker.end_seed_wait();
     for step in steps {
         match step.clone() {
             Event::Report(report) => drop(tracker.on_report(&advertised_address(report.node.0), report)),
@@ -211,7 +212,7 @@ fn redialling_is_urgent_when_the_leader_has_no_connection() {
 }
 
 #[test]
-fn only_the_first_cluster_that_responds_is_accepted() {
+fn only_the_chosen_cluster_is_accepted() {
     let mut tracker = tracker_after(&[leading(1, 5)]);
     let mut foreign = report_of(2, 9, Some((2, 9)));
     foreign.cluster = Some(ClusterId(2));
@@ -268,7 +269,9 @@ fn members_come_from_the_leader_and_the_latest_term() {
 
 /// A tracker whose seeds may differ from the advertised addresses.
 fn with_seeds(seeds: &[&str]) -> LeaderTracker {
-    LeaderTracker::new(seeds.iter().map(|seed| (*seed).to_owned()))
+    let mut tracker = LeaderTracker::new(seeds.iter().map(|seed| (*seed).to_owned()));
+    tracker.end_seed_wait();
+    tracker
 }
 
 fn dialled(tracker: &LeaderTracker) -> Vec<String> {
@@ -348,4 +351,47 @@ fn the_description_gives_the_state_of_each_address() {
         tracker.describe(),
         "n1:1 responds as node 1; n2:1: connection refused; n9:1 has not responded yet"
     );
+}
+
+#[test]
+fn seeds_choose_a_cluster_as_in_the_other_clients() {
+    let lines = include_str!("../../tests/seed_votes.txt").lines();
+    let examples = Vec::from_iter(lines.filter(|line| line.contains('|')));
+    assert!(!examples.is_empty());
+    for example in examples {
+        let cells = Vec::from_iter(example.split('|'));
+        let mut vote = SeedVote::new(cells[0].chars().map(String::from));
+        for event in cells[1].split(' ') {
+            match event.split_once('=') {
+                Some((seed, id)) => {
+                    _ = vote.record(seed, (id != "0").then(|| ClusterId(id.parse().unwrap())))
+                }
+                None => vote.end_wait(),
+            }
+        }
+        let got = match (vote.chosen(), vote.overruled_by()) {
+            (None, _) => "none".to_owned(),
+            (Some(cluster), None) => cluster.0.to_string(),
+            (Some(_), Some(_)) => "overruled".to_owned(),
+        };
+        assert_eq!(got, cells[2], "{example}");
+    }
+}
+
+#[test]
+fn a_cluster_that_one_seed_has_chosen_is_left_when_the_others_return() {
+    let mut tracker = with_seeds(&["x:1", "n2:1", "n3:1"]);
+    let foreign = ReplicaReport {
+        cluster: Some(ClusterId(2)),
+        members: vec![member(1, "x:1")],
+        ..report_of(1, 5, None)
+    };
+    assert!(tracker.on_report("x:1", foreign.clone()));
+    assert_eq!(dialled(&tracker), ["n2:1", "n3:1", "x:1"]);
+    for node in [2, 3] {
+        assert!(!tracker.on_report(&advertised_address(node), report_of(node, 5, None)));
+    }
+    assert!(!tracker.on_report("x:1", foreign));
+    assert!(tracker.responding_nodes().is_empty());
+    assert!(tracker.describe().contains("most seeds lead to"));
 }

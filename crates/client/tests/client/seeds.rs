@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use quorate_client::{Client, Error, v1};
 use quorate_host::{Network, Tcp};
-use quorate_types::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cluster::Cluster;
@@ -95,33 +94,45 @@ async fn a_port_that_accepts_and_never_responds_times_out_and_is_dialled_again()
     client.ids().allocate(1).await.expect("allocated");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_seed_of_another_cluster_is_named_in_errors() {
-    let cluster = Cluster::of_three().await;
+async fn serve_other_cluster(cluster: &Cluster) {
     let listener = cluster.network.listen("other:1").await.expect("listening");
     let server = tonic::transport::Server::builder()
         .add_service(v1::cluster_server::ClusterServer::new(OtherClusterReplica))
         .serve_with_incoming(quorate_host::incoming(listener));
     tokio::spawn(server);
-    let client = client_with(&cluster, &["q1:2379"]);
-    client.ready().await.expect("a leader");
-    drop(client);
+}
 
-    // The seeds belong to two clusters. The client uses the first to respond, and reports the other.
-    let client = client_with(&cluster, &["other:1", "q1:2379"]);
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    let error = client
-        .with_deadline(Duration::from_secs(1))
-        .cluster()
-        .status(NodeId(77))
-        .await
-        .expect_err("there is no such replica");
-    assert!(
-        error
-            .to_string()
-            .contains("create a new client for the other cluster"),
-        "{error}"
-    );
+#[tokio::test(start_paused = true)]
+async fn the_majority_of_the_seeds_chooses_the_cluster_even_if_it_responds_last() {
+    let cluster = Cluster::of_three().await;
+    serve_other_cluster(&cluster).await;
+    let freeze = |is_frozen| {
+        for node in [1, 2] {
+            cluster.network.freeze(&address(node), is_frozen);
+        }
+    };
+    freeze(true);
+    let client = client_with(&cluster, &["other:1", "q1:2379", "q2:2379"]);
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert_eq!(client.cluster_id(), None);
+    freeze(false);
+    client.ids().allocate(1).await.expect("allocated");
+    assert_eq!(client.members().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn seeds_without_a_majority_for_one_cluster_are_named_in_the_error() {
+    let cluster = Cluster::of_three().await;
+    serve_other_cluster(&cluster).await;
+    let client = client_with(&cluster, &["other:1", "q1:2379", "nowhere:1"]);
+    let error = client.ready().await.expect_err("no majority").to_string();
+    for part in [
+        "other:1: belongs to cluster",
+        "q1:2379: belongs to cluster",
+        "no majority",
+    ] {
+        assert!(error.contains(part), "{part:?} is missing in: {error}");
+    }
 }
 
 struct OtherClusterReplica;
@@ -149,8 +160,7 @@ impl v1::cluster_server::Cluster for OtherClusterReplica {
         &self,
         _: tonic::Request<v1::StatusRequest>,
     ) -> Result<tonic::Response<v1::StatusResponse>, tonic::Status> {
-        // A replica holds a call for a member that it does not know.
-        std::future::pending().await
+        Err(tonic::Status::unimplemented("foreign"))
     }
 
     async fn transfer_leadership(
