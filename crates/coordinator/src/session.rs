@@ -28,6 +28,8 @@ pub const DEADLINE_CAPACITY: &str = "quorate.deadline";
 pub const PREPARES_CAPACITY: &str = "quorate.prepares";
 /// The capacity that is 1 for a worker that reports when a promoted copy has taken its token.
 pub const REPORTS_TAKEOVER_CAPACITY: &str = "quorate.reports-takeover";
+/// The capacity that a restore, a recovery or a fork gives the workers of pools. They belong to the old cluster.
+pub(crate) const RESTORED_CAPACITY: &str = "quorate.restored";
 
 coded_enum! {
     /// The kind of a worker.

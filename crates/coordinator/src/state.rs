@@ -7,6 +7,7 @@ use quorate_state::{ChangeSet, Metadata, feature};
 
 use crate::command::CoordinatorCommand as Command;
 use crate::handlers::dispatch;
+use crate::handlers::pool::mark_sessions_restored;
 use crate::handlers::vector::database;
 use crate::pool::command::PoolCommand;
 use crate::rejection::CoordinatorRejection as Rejection;
@@ -62,6 +63,11 @@ impl CoordinatorState {
             }
         });
         change_set
+    }
+
+    /// Ends the routes to the workers of the cluster that this state was copied from.
+    pub fn mark_restored(&mut self) -> Option<Arc<ChangeSet>> {
+        self.change(mark_sessions_restored).1
     }
 
     /// Commits a change that cannot be rejected.

@@ -44,14 +44,18 @@ pub(crate) fn execute(
             unix_ms,
             keep_history,
         } => {
+            let changes = state.coordinator.mark_restored();
             if !keep_history {
-                let meta = restored_revision(metadata.rows.revision(), unix_ms);
+                let meta = restored_revision(state.metadata().rows.revision(), unix_ms);
                 let keys = restored_revision(state.kv.revision(), unix_ms);
                 state.jump_to_revisions(keys, meta);
             }
             // No client waits for this reply.
             let revision = state.kv.revision().0;
-            (KvReply::Compacted { revision }.into(), None)
+            (
+                KvReply::Compacted { revision }.into(),
+                changes.filter(|_| keep_history),
+            )
         }
         Command::CheckedTxn(txn) => txn.execute(state, caller)?,
         Command::AsUser(caller, command) => execute(state, Some(caller), command)?,

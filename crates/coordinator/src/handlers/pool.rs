@@ -12,7 +12,7 @@ use crate::pool::command::RunReport;
 use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOL_WEIGHT_MAX, POOLS, Pool, PoolItem, PoolSession};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
-use crate::session::{self, Worker};
+use crate::session::{self, RESTORED_CAPACITY, SESSIONS, Worker};
 use crate::txn::Txn;
 use crate::work::command::WorkReply;
 use crate::work::policy::POOL_WORKER_KIND;
@@ -135,6 +135,19 @@ pub(super) fn join(
         POOL_SESSIONS.put(txn, id, &PoolSession { id, pool });
     }
     Ok(reply)
+}
+
+/// Flags all sessions of pools as the old cluster's. Their items wait until they end, as the workers may still run.
+pub(crate) fn mark_sessions_restored(txn: &mut Txn<'_>) {
+    let sessions = POOL_SESSIONS.scan(txn, POOL_SESSIONS.table_prefix(), None);
+    for id in Vec::from_iter(sessions.map(|(_, session)| session.id)) {
+        row::with_session(txn, id, |txn| {
+            if let Some(mut session) = session::get(txn, id) {
+                session.worker.capacity.insert(RESTORED_CAPACITY.to_owned(), 1);
+                SESSIONS.put(txn, id, &session);
+            }
+        });
+    }
 }
 
 pub(super) fn report(

@@ -111,6 +111,22 @@ impl Test {
 }
 
 #[test]
+fn a_restored_session_keeps_its_items_but_gets_no_routes() {
+    let mut test = Test::new();
+    let old = test.join("a", false);
+    let token = test.assign(None, &old).unwrap();
+    test.report(&old, token, HELD);
+    assert!(test.pool().ready_owner("k").is_some());
+    let mut copy = test.0.image();
+    copy.mark_restored();
+    let pool = copy.pool("p").unwrap();
+    assert_eq!(
+        (pool.ready_owner("k"), pool.token(&old, test.work())),
+        (None, Some(token))
+    );
+}
+
+#[test]
 fn only_a_new_payload_restarts_an_item_and_a_late_report_does_not_end_the_new_run() {
     let mut test = Test::new();
     let a = test.join("a", true);

@@ -7,7 +7,7 @@ use quorate_state::{Change, ChangeSet, FixedKey, Row, Scope, TableTag};
 use super::pools::PoolView;
 use crate::object_id::WorkerId;
 use crate::pool::row::{ITEMS, POOLS};
-use crate::session::Session;
+use crate::session::{RESTORED_CAPACITY, Session};
 use crate::work::item::WorkItemId;
 use crate::work::worker;
 
@@ -24,10 +24,14 @@ impl PoolView {
     }
 
     /// The session and token of an item's owner, if that has reported it as ready and need not stop it.
+    /// The worker of a restored session serves the original cluster, and would accept the requests of a copy's routers.
     pub fn ready_owner(&self, key: &str) -> Option<(Session, u64)> {
         let work = self.work_of(key)?;
         let holder = self.work_state(work)?.holder?;
         let session = worker::session(&self.metadata.rows, holder)?;
+        if session.worker.capacity.contains_key(RESTORED_CAPACITY) {
+            return None;
+        }
         let token = self.token(&session, work)?;
         (!self.assignment(holder, work)?.is_pending(session.epoch)).then_some((session, token))
     }
