@@ -21,7 +21,7 @@ type Config struct {
 	// A built-in login follows its file within seconds.
 	User, Password, PasswordFile string
 	// RequestIDs gives each unary call to your own services a request id, so that it is resent even if its outcome is
-	// unknown. Set it only if each method stores its response under that id or is safe to repeat.
+	// unknown. A handler that has committed does not run again, but what it does outside Quorate must be safe to repeat.
 	RequestIDs bool
 	// DialOptions apply to the connection to each replica.
 	DialOptions []grpc.DialOption

@@ -24,8 +24,8 @@ class LeaderChannel(grpc.aio.Channel):
     A call waits for a leader until its timeout, and is resent if it was not executed, unless it streams its requests.
     When the leader changes, the calls in flight fail with UNAVAILABLE and an unknown outcome.
 
-    With `request_ids`, unary calls to your own services are resent even then. Set it only if each method stores its
-    response under the request id or is safe to repeat.
+    With `request_ids`, unary calls to your own services are resent even then. A handler that has committed does not
+    run again, but what it does outside Quorate must be safe to repeat.
     """
 
     def __init__(
