@@ -80,9 +80,12 @@ def settings(report, binary, directory):
     printed = subprocess.run([binary, "config"], capture_output=True, text=True).stdout
     report.check(printed == commented, "`quorate config` prints something else than deploy/quorate.toml")
     # Every key, uncommented; the list of replicas and the domain of a StatefulSet, which exclude one another, in turns.
-    # Without TLS and the secret: their keys name files that an operator brings, and the check reads them.
+    # Without TLS: its keys name files that an operator brings, and the check reads them.
     keys = re.sub(r"^#(?=[a-z_.]+ = )", "", commented, flags=re.M)
-    keys = re.sub(r"^(tls_[a-z_]+|secret_file) = .*$", "", keys, flags=re.M)
+    keys = re.sub(r"^tls_[a-z_]+ = .*$", "", keys, flags=re.M)
+    secret = Path(directory) / "quorate.secret"
+    subprocess.run([binary, "secret", "create", secret], check=True, capture_output=True)
+    keys = re.sub(r"^secret_file = .*$", f'secret_file = "{secret}"', keys, flags=re.M)
     listed = re.sub(r"^(peers_dns|group_size) = .*$", "", keys, flags=re.M)
     in_a_set = re.sub(r"^replicas = .*$", "", re.sub(r'^name = .*$', 'name = "quorate-0"', keys, flags=re.M), flags=re.M)
     good = True
