@@ -1,6 +1,7 @@
 """The Helm chart: it renders, rejects bad values, and agrees with the kustomize files. Each check yields its problems."""
 
 import base64
+import re
 import shutil
 import subprocess
 import tempfile
@@ -56,6 +57,10 @@ FEATURES = {
 REJECTED = {
     "replicas=4": "replicas",
     "replica=5": "replica",
+    "nameOverride=Meta": "nameOverride",
+    f"fullnameOverride={'a' * 38}": "too long",
+    "global.imageRegistry=1": "imageRegistry",
+    "global.imagePullSecrets[0].secret=a": "imagePullSecrets",
     "command=scheduler": "command",
     "args=serve": "args",
     "extraPorts[0].name=api": "port",
@@ -360,6 +365,53 @@ def operator_seeds() -> Iterator[str]:
                 yield f"with {values}, {what} dials {seeds}"
 
 
+def certificate_names() -> Iterator[str]:
+    for values, domain in {"clusterDomain=": "cluster.local", "global.clusterDomain=a": "a", "global.clusterDomain=a,clusterDomain=b": "b"}.items():
+        objects = render(["--namespace=prod", f"--set=tls.certManager.issuerRef.name=a,{values}"])
+        hosts = [each["metadata"]["name"] for each in objects if each["kind"] == "Service"]
+        hosts += [f"quorate-{ordinal}.quorate-peers" for ordinal in range(5)]
+        wanted = {host + suffix for host in hosts for suffix in ("", ".prod", ".prod.svc", f".prod.svc.{domain}")}
+        if differing := wanted ^ set(named(objects, "Certificate", "quorate")["spec"]["dnsNames"]):
+            yield f"with {values}, the certificate lacks or adds {sorted(differing)}"
+
+
+def global_values() -> Iterator[str]:
+    parent = "global.imageRegistry=mirror,global.imagePullSecrets[0]=a,global.imagePullSecrets[1].name=b,global.other=a"
+    own = "storage.className=own,backup.className=own,image.repository=localhost:5000/quorate"
+    cases = {
+        f"{parent},global.defaultStorageClass=a": "image.repository=mirror/quorate,image.pullSecrets={a,b},storage.className=a,backup.className=a",
+        "global.defaultStorageClass=a,global.storageClass=b": "storage.className=b,backup.className=b",
+        f"{parent},global.storageClass=a,{own},image.pullSecrets={{b}}": f"{own},image.pullSecrets={{b,a}}",
+    }
+    for values, equivalent in cases.items():
+        if render([f"--set=backup.enabled=true,{values}"]) != render([f"--set=backup.enabled=true,{equivalent}"]):
+            yield f"{values} differs from {equivalent}"
+
+
+def aliases() -> Iterator[str]:
+    with tempfile.TemporaryDirectory() as parent:
+        shutil.copytree(CHART, Path(parent, "charts/quorate"))
+        dependencies = [{"name": "quorate", "version": "*", "alias": alias} for alias in ("meta", "locks")]
+        Path(parent, "Chart.yaml").write_text(yaml.safe_dump({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies}))
+        for values in ("locks.replicas=5", "locks.fullnameOverride=locks", "locks.nameOverride=a,locks.fullnameOverride=shop-quorate"):
+            if "its own nameOverride" not in helm("template", "shop", parent, f"--set={values}").stderr:
+                yield f"two aliases with {values} are not rejected"
+        features = ("backup.enabled=true", "monitoring.serviceMonitor=true", "operatorPort=true", "tls.certManager.issuerRef.name=a")
+        settings = [f"--set={alias}.{feature}" for alias in ("meta", "locks") for feature in features]
+        objects = parse(helm("template", "shop", parent, "--no-hooks", "--set=locks.nameOverride=locks", *settings).stdout)
+    if len({(each["kind"], each["metadata"]["name"]) for each in objects}) != len(objects):
+        yield "two objects have one name"
+    # The first alias has the names of earlier charts.
+    for name, label in {"shop-quorate": "quorate", "shop-locks": "locks"}.items():
+        selector = named(objects, "StatefulSet", name)["spec"]["selector"]["matchLabels"]
+        if selector != {"app.kubernetes.io/name": label, "app.kubernetes.io/instance": "shop"}:
+            yield f"{name} selects {selector}"
+    if len({each["spec"]["endpoints"][0]["relabelings"][0]["replacement"] for each in objects if each["kind"] == "ServiceMonitor"}) != 2:
+        yield "the alerts would take both clusters for one"
+    if sum(bool(re.fullmatch(".*quorate.*-backup", each["metadata"]["name"])) for each in objects if each["kind"] == "CronJob") != 2:
+        yield "the alert for old backups would miss a CronJob"
+
+
 CHECKS = {
     "the chart passes helm lint": lint,
     f"the chart rejects {len(REJECTED)} bad values": bad_values,
@@ -380,6 +432,9 @@ CHECKS = {
     "a program's ports have a Service, and the policy opens no other port": own_ports,
     "only the chart's own pods and chosen ones reach the operators' port": operator_policy,
     "backups and commands dial the operators' port": operator_seeds,
+    "the certificate has every name of the Services and the pods": certificate_names,
+    "a parent chart's global values apply, and the chart's own win": global_values,
+    "two aliases of the chart share no name": aliases,
 }
 
 

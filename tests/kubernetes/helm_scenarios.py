@@ -1,7 +1,9 @@
 """Scenarios for the Helm chart. Each gets an empty namespace, and leaving a `Workload` checks its writes."""
 
 import itertools
+import json
 import os
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -17,6 +19,7 @@ from cluster import (
     voters,
     worker_login,
 )
+from namespace import ROOT
 from release import BACKUPS, CHART, PREVIOUS_COMMIT, Release
 from workload import MARKER, Workload
 
@@ -83,6 +86,34 @@ def secret_rotation(namespace):
     assert "authentication failed" in fails(lambda: put(first), CallFailed)
     assert worker_login(namespace) != worker
     assert_closed(namespace)
+
+
+def aliases(namespace):
+    """A parent chart gains a second cluster and a global storage class. The first keeps its names and its class."""
+    parent = namespace.directory / "parent"
+    shutil.copytree(ROOT / CHART, parent / "charts/quorate")
+    release = Release(namespace, parent)
+    values = (ROOT / CHART / "values-dev.yaml").read_text().replace("\n", "\n  ")
+    (parent / "values-dev.yaml").write_text(f"meta: &dev {values}\nlocks: *dev\n")
+
+    def depend_on(*names):
+        dependencies = [{"name": "quorate", "version": "*", "alias": name} for name in names]
+        (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies}))
+
+    depend_on("meta")
+    release.install()
+    old = namespace.uids()
+    assert "would replace the cluster quorate" in fails(lambda: release.upgrade("meta.nameOverride=meta"))
+    depend_on("meta", "locks")
+    assert "its own nameOverride" in fails(release.upgrade)
+    release.upgrade("locks.nameOverride=locks", "global.storageClass=local")
+    namespace.wait_ready(6)
+    release.test()
+    assert old.items() <= namespace.uids().items(), "a pod was replaced"
+    assert members(namespace) == voters(3)
+    assert members(namespace, pod="quorate-locks-0") == [(f"quorate-locks-{n}", True) for n in range(3)]
+    claims = {each["metadata"]["name"]: each["spec"]["volumeClaimTemplates"][0] for each in namespace.get("statefulsets")["items"]}
+    assert {name: claim["spec"].get("storageClassName") for name, claim in claims.items()} == {"quorate": None, "quorate-locks": "local"}
 
 
 def leader_killed(namespace):
@@ -309,6 +340,7 @@ SCENARIOS = [
     three_of_five_lost,
     scale,
     install,
+    aliases,
     leader_killed,
     lost_volume,
 ]

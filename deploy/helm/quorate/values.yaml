@@ -3,6 +3,17 @@
 # 3 or 5. Change it and upgrade to scale.
 replicas: 3
 
+# Set these only when you install. The first replaces `quorate` in the name RELEASE-quorate and in the label
+# app.kubernetes.io/name; each further alias of this chart in a release needs its own. The second replaces the whole name.
+nameOverride: ""
+fullnameOverride: ""
+
+# For the names in cert-manager's certificate. Empty for cluster.local.
+clusterDomain: ""
+
+# Of a parent chart's `global` values, this chart uses imageRegistry, imagePullSecrets, storageClass, defaultStorageClass
+# and clusterDomain. Its own values win, and so does a registry in image.repository.
+
 image:
   repository: quorate
   # Defaults to the chart's appVersion.

@@ -1,22 +1,34 @@
+{{/* Not .Chart.Name, which is the alias: that would rename installed releases, and so leave their volumes behind. */}}
+{{- define "quorate.appName" -}}
+{{ .Values.nameOverride | default "quorate" }}
+{{- end }}
+
+{{/* Takes the context and the application's name. */}}
+{{- define "quorate.nameInRelease" -}}
+{{- $release := (first .).Release.Name -}}
+{{ contains (last .) $release | ternary $release (printf "%s-%s" $release (last .)) }}
+{{- end }}
+
 {{/* The name of the StatefulSet, and the start of every other name. */}}
 {{- define "quorate.name" -}}
-{{- $name := contains "quorate" .Release.Name | ternary .Release.Name (printf "%s-quorate" .Release.Name) -}}
-{{- if gt (len $name) 45 }}{{ fail "the release name is too long for the names of the Jobs" }}{{ end -}}
+{{- $name := .Values.fullnameOverride | default (include "quorate.nameInRelease" (list . (include "quorate.appName" .))) -}}
+{{- /* A CronJob's name has at most 52 characters. */}}
+{{- if gt (len $name) (contains "quorate" $name | ternary 45 37) }}{{ fail (printf "%s is too long for the names of the Jobs; set a shorter fullnameOverride" $name) }}{{ end -}}
 {{- $name -}}
 {{- end }}
 
 {{/* Selects the replicas. */}}
 {{- define "quorate.selector" -}}
-{{ include "quorate.labelsOf" (list . "quorate") }}
+{{ include "quorate.labelsOf" (list . "") }}
 {{- end }}
 
 {{/* The labels of all other pods, which the Services and the disruption budget must not select. */}}
 {{- define "quorate.toolLabels" -}}
-{{ include "quorate.labelsOf" (list . "quorate-tools") }}
+{{ include "quorate.labelsOf" (list . "-tools") }}
 {{- end }}
 
 {{- define "quorate.labelsOf" -}}
-app.kubernetes.io/name: {{ last . }}
+app.kubernetes.io/name: {{ print (include "quorate.appName" (first .)) (last .) | toYaml }}
 {{- if not (first .).Values.kustomizeBase }}
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 {{- end }}

@@ -1,8 +1,10 @@
-{{- if .Values.backup.enabled -}}
+{{- if .Values.backup.enabled }}
+{{- /* The alert QuorateBackupOld finds the CronJob by the word quorate in its name. */}}
+{{- $suffix := include "quorate.name" . | contains "quorate" | ternary "-backup" "-quorate-backup" -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  {{- include "quorate.metadata" (list . "-backup") | nindent 2 }}
+  {{- include "quorate.metadata" (list . $suffix) | nindent 2 }}
 spec:
   schedule: {{ .Values.backup.schedule | quote }}
   concurrencyPolicy: Forbid
@@ -38,13 +40,13 @@ metadata:
 spec:
   accessModes:
     - {{ .Values.backup.accessMode }}
-  {{- with .Values.backup.className }}
+  {{- $live := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quorate.backupClaim" .) }}
+  {{- with .Values.backup.className | default (include "quorate.globalStorageClass" (list . $live)) }}
   storageClassName: {{ . | quote }}
   {{- end }}
   resources:
     requests:
       {{- /* A claim cannot shrink, and many classes cannot grow one. */}}
-      {{- $live := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quorate.backupClaim" .) }}
       storage: {{ .Values.backup.size | default (dig "spec" "resources" "requests" "storage" "32Gi" $live) }}
 {{- end }}
 {{- end }}

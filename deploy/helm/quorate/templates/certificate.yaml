@@ -13,14 +13,15 @@ spec:
   privateKey:
     algorithm: ECDSA
     rotationPolicy: Always
-  # All five pods, so that scaling needs no new certificate.
+  {{- $hosts := list $name (print $name "-peers") }}
+  {{- range until 3 }}{{ $hosts = append $hosts (printf "%s-%d" $name .) }}{{ end }}
+  {{- range until 5 }}{{ $hosts = append $hosts (printf "%s-%d.%s-peers" $name . $name) }}{{ end }}
+  {{- $namespace := $.Release.Namespace }}
+  # Each form that resolves in a pod. All five pods, so that scaling needs no new certificate.
   dnsNames:
-    - {{ $name }}
-    - {{ $name }}.{{ $.Release.Namespace }}.svc
-    {{- range until 3 }}
-    - {{ $name }}-{{ . }}.{{ $.Release.Namespace }}.svc
+    {{- range $host := $hosts }}
+    {{- range list "" (printf ".%s" $namespace) (printf ".%s.svc" $namespace) (printf ".%s.svc.%s" $namespace (include "quorate.clusterDomain" $)) }}
+    - {{ print $host . | quote }}
     {{- end }}
-    {{- range until 5 }}
-    - {{ $name }}-{{ . }}.{{ $name }}-peers.{{ $.Release.Namespace }}.svc
     {{- end }}
 {{- end }}

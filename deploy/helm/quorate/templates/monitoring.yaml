@@ -15,7 +15,7 @@ spec:
       interval: 15s
       relabelings:
         # The alerts and the dashboard expect a job that begins with quorate.
-        - {action: replace, targetLabel: job, replacement: "quorate-{{ .Release.Name }}"}
+        - {action: replace, targetLabel: job, replacement: "quorate-{{ .Release.Name }}{{ with .Values.nameOverride }}-{{ . }}{{ end }}"}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}
 {{- if .Values.monitoring.alerts }}

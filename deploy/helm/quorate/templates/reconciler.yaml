@@ -43,7 +43,12 @@ spec:
 {{- $rollback := empty $rebuild | ternary list (list "--rollback") }}
 {{- $beforeRollback := merge (dict "hook" "pre-rollback" "args" (concat $preflight $rollback) "optionalSecrets" true) $pod }}
 {{- $afterRollback := merge (dict "hook" "post-rollback" "args" (concat $reconcile $rollback)) $pod }}
-{{- range list $before $after $beforeRollback $afterRollback }}
+{{- $hooks := list $after $beforeRollback $afterRollback }}
+{{- /* An upgrade that adds this chart to a release has nothing to check, and no service account to do it with. */}}
+{{- if or (lookup "v1" "ServiceAccount" .Release.Namespace (print $name "-reconciler")) (not (include "quorate.seesCluster" .)) }}
+{{- $hooks = prepend $hooks $before }}
+{{- end }}
+{{- range $hooks }}
 ---
 # All hooks have one name, so that each replaces a Job that still works towards earlier values.
 apiVersion: batch/v1

@@ -13,9 +13,13 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "quorate.metadata" (list . "") | nindent 2 }}
-  {{- if .Values.backup.enabled }}
+  {{- if not .Values.kustomizeBase }}
   annotations:
+    # Lets an upgrade tell a renamed cluster from an added one.
+    quorate/chart: {{ dir .Template.BasePath | quote }}
+    {{- if .Values.backup.enabled }}
     quorate/backups: enabled
+    {{- end }}
   {{- end }}
 spec:
   serviceName: {{ $name }}-peers
@@ -249,7 +253,8 @@ spec:
       spec:
         accessModes:
           - ReadWriteOnce
-        {{- with .Values.storage.className }}
+        {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "volumeClaimTemplates" (list dict) | first }}
+        {{- with .Values.storage.className | default (include "quorate.globalStorageClass" (list . $live)) }}
         storageClassName: {{ . | quote }}
         {{- end }}
         resources:
