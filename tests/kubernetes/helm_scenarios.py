@@ -32,9 +32,9 @@ WATCH_S = 15
 def assert_closed(namespace):
     """Only a caller with a login is served, and the workers' Secret has one with a worker's rights."""
     assert "user name is empty" in fails(lambda: Etcdctl(namespace.pod_addresses(), Access()).put("anonymous"), CallFailed)
-    as_worker = f"--user={worker_login(namespace)}"
-    quorate(namespace, "role", "list", as_worker)
-    assert "worker" in fails(lambda: quorate(namespace, "table", "list", as_worker)).rpartition("--output=json")[2]
+    as_worker = ("exec", "quorate-0", "--", "env", f"QUORATE_USER={worker_login(namespace)}", "quorate")
+    namespace.kubectl(*as_worker, "role", "list")
+    assert "only a worker's rights" in fails(lambda: namespace.kubectl(*as_worker, "table", "list"))
 
 
 def install(namespace):
