@@ -73,7 +73,28 @@ fn steps() -> Vec<LogStep> {
     while steps.len() < scripted + 400 {
         steps.extend(random_log().new_tree(&mut runner).unwrap().current());
     }
+    // These come late, because random commands name low revisions.
+    steps.extend(restores());
+    steps.extend(random_log().new_tree(&mut runner).unwrap().current());
     steps
+}
+
+/// Raises the revisions to the clock, from ahead of it, to 15 digits, and from there to the clock in microseconds.
+fn restores() -> [LogStep; 4] {
+    [
+        1_800_000_000_000,
+        1_800_000_000_000,
+        2_600_000_000_000,
+        2_600_000_000_001,
+    ]
+    .map(|unix_ms| LogStep {
+        timestamp_ms: 0,
+        request: None,
+        command: Command::MarkRestored {
+            unix_ms,
+            keep_history: false,
+        },
+    })
 }
 
 /// Range results just within and just above 64 KiB, the largest result that is cached in full for retries.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use quorate_coordinator::{
     Binlog, BinlogFile, BinlogKind, BuiltIndex, CollectionId, CoordinatorCommand, CoordinatorReply,
-    CopyAction, CopyChange, CreateIndex, DataCommand, DataReply, DataType, IndexCommand, IndexType,
-    LoadCollection, OpenSession, PREPARES_CAPACITY, PolicySettings, PoolChange, QueryCommand, RowRequest,
-    RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId, SegmentReport, SegmentState, Session,
+    CopyAction, CopyChange, CreateIndex, DEADLINE_CAPACITY, DataCommand, DataReply, DataType, IndexCommand,
+    IndexType, LoadCollection, OpenSession, PREPARES_CAPACITY, PolicySettings, PoolChange, QueryCommand,
+    RowRequest, RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId, SegmentReport, SegmentState, Session,
     WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport, WorkState, WorkStatus, Worker, WorkerId,
     WorkerKind,
 };
@@ -50,6 +50,12 @@ pub(super) fn append_to(steps: Vec<LogStep>) -> Vec<LogStep> {
     script.use_copies();
     script.count_crashes();
     script.update_payload();
+    script.keep_deadlines();
+    // This flags the sessions of all the pools above.
+    script.apply(Command::MarkRestored {
+        unix_ms: script.now_ms,
+        keep_history: true,
+    });
     script.steps
 }
 
@@ -386,6 +392,38 @@ impl Script {
         self.plan(POOL, WorkCommand::RestartOutdated { items: vec![work] });
         let item = self.item(POOL, work);
         assert!(item.holder == Some(to) && item.outdated && item.revoked);
+    }
+
+    /// Ends the sessions of three owners that keep a deadline: by a fence, by a namesake, and by a namesake that follows
+    /// a stop. Only the last one's lease ends at once.
+    fn keep_deadlines(&mut self) {
+        for pool in ["fenced", "namesake", "stopped"] {
+            let work = self.put_item(pool, "payload");
+            let mut worker = self.open(WorkerKind::DataNode, pool).worker;
+            worker.capacity.insert(DEADLINE_CAPACITY.into(), 1);
+            let join = |stopped| {
+                PoolChange::Join {
+                    worker: worker.clone(),
+                    ttl_ms: 5_000,
+                    stopped,
+                }
+                .in_pool(pool)
+            };
+            self.apply(join(None));
+            let view = self.machine.image().pool(pool).unwrap();
+            let owner = view.session_of(WorkerKind::DataNode, pool).unwrap();
+            let to = owner.worker_or_session_id();
+            let moves = vec![WorkMove { work, from: None, to }];
+            self.plan(pool, WorkCommand::Assign { moves });
+            self.report_ready(pool, work, to);
+            match pool {
+                "fenced" => self.apply(CoordinatorCommand::FenceSession(owner.id)),
+                "namesake" => self.apply(join(None)),
+                _ => self.apply(join(Some(owner.id))),
+            };
+            let has_lease = self.machine.image().leases().any(|lease| lease.id == owner.id);
+            assert_eq!(has_lease, pool != "stopped", "{pool}");
+        }
     }
 
     fn put_item(&mut self, pool: &str, payload: &'static str) -> WorkItemId {
