@@ -3,17 +3,24 @@
 //! HTTP/2 resets a stream whose request is dropped before its end, as after a denial. If HAProxy or curl reads the
 //! response and the reset together, it reports only the reset. So the rest of such a request is read and discarded,
 //! within bounds. A client that has got the status ends its request itself.
+//!
+//! curl 7.88 can hang if a response ends before its upload. So the response to a request of a stated length waits for
+//! that rest. gRPC's streams state none, and get their status at once.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use http::header::CONTENT_LENGTH;
+use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
+use quorate_host::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::limits::{UNREAD_REQUEST_BYTES_MAX, UNREAD_REQUEST_WAIT_MAX};
 
@@ -35,7 +42,7 @@ impl Linger {
         })
     }
 
-    fn discard(&self, mut body: Incoming) {
+    fn discard(&self, mut body: Incoming, delays_response: Option<TaskTrackerToken>) {
         let reading = async move {
             let mut bytes = 0;
             while bytes < UNREAD_REQUEST_BYTES_MAX
@@ -48,9 +55,34 @@ impl Linger {
         let bounded = async move {
             let reading = timeout(UNREAD_REQUEST_WAIT_MAX, reading);
             draining.run_until_cancelled(reading).await;
+            drop(delays_response);
         };
         self.tasks.spawn_on(bounded, &self.runtime);
     }
+}
+
+/// Passes `request` to `route`, with a body that lingers if there is a `linger`.
+pub(crate) fn serve<B: Send + 'static>(
+    linger: Option<Arc<Linger>>,
+    request: Request<Incoming>,
+    route: impl FnOnce(Request<LingeringBody>) -> BoxFuture<'static, Response<B>>,
+) -> BoxFuture<'static, Response<B>> {
+    let has_length = linger.is_some() && request.headers().contains_key(CONTENT_LENGTH);
+    let discarding = has_length.then(TaskTracker::new);
+    let response = route(request.map(|body| LingeringBody {
+        body: Some(body),
+        linger,
+        discarding: discarding.clone(),
+    }));
+    let Some(discarding) = discarding else {
+        return response;
+    };
+    Box::pin(async move {
+        let response = response.await;
+        discarding.close();
+        discarding.wait().await;
+        response
+    })
 }
 
 /// The body of a request. If it is dropped before its end, `linger` gets the rest.
@@ -58,15 +90,8 @@ pub(crate) struct LingeringBody {
     /// `None` after its end or an error.
     body: Option<Incoming>,
     linger: Option<Arc<Linger>>,
-}
-
-impl LingeringBody {
-    pub(crate) fn new(body: Incoming, linger: Option<Arc<Linger>>) -> Self {
-        Self {
-            body: Some(body),
-            linger,
-        }
-    }
+    /// The response waits for this.
+    discarding: Option<TaskTracker>,
 }
 
 impl Body for LingeringBody {
@@ -103,7 +128,7 @@ impl Drop for LingeringBody {
         if let (Some(body), Some(linger)) = (self.body.take(), &self.linger)
             && !body.is_end_stream()
         {
-            linger.discard(body);
+            linger.discard(body, self.discarding.as_ref().map(TaskTracker::token));
         }
     }
 }
@@ -114,8 +139,9 @@ mod tests {
     use std::future::{poll_fn, ready};
     use std::time::Duration;
 
+    use futures_util::FutureExt;
+    use h2::client::ResponseFuture;
     use h2::{Reason, SendStream};
-    use http::{Request, Response};
     use http_body_util::Empty;
     use hyper::server::conn::http2;
     use hyper::service::service_fn;
@@ -125,16 +151,15 @@ mod tests {
     use super::*;
     use crate::lifecycle::StreamExecutor;
 
-    /// Opens a request at a server that responds without reading it, and waits for that response.
-    async fn denied_request() -> (SendStream<Bytes>, Arc<Linger>) {
+    /// Opens a request at a server that responds without reading it.
+    async fn open(length: Option<usize>) -> (ResponseFuture, SendStream<Bytes>, Arc<Linger>) {
         let linger = Linger::new(TaskTracker::new(), CancellationToken::new());
         let of_server = Arc::clone(&linger);
         let deny = service_fn(move |request: Request<Incoming>| {
-            drop(LingeringBody::new(
-                request.into_body(),
-                Some(Arc::clone(&of_server)),
-            ));
-            ready(Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new())))
+            let response = serve(Some(Arc::clone(&of_server)), request, |_| {
+                ready(Response::new(Empty::<Bytes>::new())).boxed()
+            });
+            response.map(Ok::<_, Infallible>)
         });
         let executor = StreamExecutor {
             tasks: TaskTracker::new(),
@@ -144,8 +169,16 @@ mod tests {
         tokio::spawn(http2::Builder::new(executor).serve_connection(TokioIo::new(far), deny));
         let (mut client, connection) = h2::client::handshake(near).await.unwrap();
         tokio::spawn(connection);
-        let request = Request::post("http://server/").body(()).unwrap();
+        let mut request = Request::post("http://server/").body(()).unwrap();
+        if let Some(length) = length {
+            request.headers_mut().insert(CONTENT_LENGTH, length.into());
+        }
         let (response, stream) = client.send_request(request, false).unwrap();
+        (response, stream, linger)
+    }
+
+    async fn denied_request() -> (SendStream<Bytes>, Arc<Linger>) {
+        let (response, stream, linger) = open(None).await;
         response.await.unwrap();
         (stream, linger)
     }
@@ -182,5 +215,14 @@ mod tests {
         stream.send_data(Bytes::from(vec![0; 1 << 20]), true).unwrap();
         sleep(UNREAD_REQUEST_WAIT_MAX / 2).await;
         assert!(linger.tasks.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_response_to_a_request_of_a_stated_length_waits_for_its_end() {
+        let (mut response, mut stream, _) = open(Some(5)).await;
+        let wait = UNREAD_REQUEST_WAIT_MAX / 4;
+        assert!(timeout(wait, &mut response).await.is_err());
+        stream.send_data(Bytes::from_static(&[0; 5]), true).unwrap();
+        timeout(wait, response).await.unwrap().unwrap();
     }
 }

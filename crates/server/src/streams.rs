@@ -21,7 +21,7 @@ use tonic::body::Body;
 use tower::ServiceExt;
 
 use crate::audience::Entrance;
-use crate::linger::{Linger, LingeringBody};
+use crate::linger::{self, Linger, LingeringBody};
 use crate::mesh;
 use crate::metrics::MeteredRoutes;
 
@@ -42,16 +42,15 @@ pub(crate) struct ConnectionService {
 
 impl ConnectionService {
     /// HTTP/2 alone does not mean gRPC: over TLS, curl and Prometheus negotiate it too.
-    fn is_grpc(&self, request: &Request<Incoming>) -> bool {
+    fn is_grpc(&self, request: &Request<LingeringBody>) -> bool {
         let content_type = request.headers().get(CONTENT_TYPE);
         request.version() == Version::HTTP_2
             && (content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
                 || self.routes.has_method(request.uri().path()))
     }
 
-    fn route(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
+    fn route(&self, mut request: Request<LingeringBody>) -> BoxFuture<'static, Response<Body>> {
         let is_grpc = self.is_grpc(&request);
-        let mut request = request.map(|body| LingeringBody::new(body, self.linger.clone()));
         if self.open_streams.len() >= self.streams_max {
             let what = "too many streams on this connection";
             return Box::pin(ready(if is_grpc {
@@ -93,6 +92,6 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             } else {
                 Ok
             };
-        self.route(request).map(finish)
+        linger::serve(self.linger.clone(), request, |request| self.route(request)).map(finish)
     }
 }
