@@ -81,6 +81,8 @@ async fn run_process(
     let (for_assign, for_revoke) = (Arc::clone(process), Arc::clone(process));
     let worker = Worker::builder(&process.client, kind, name, format!("{name}:1"))
         .ttl(TTL)
+        // A replaced data node then goes on sending the writes that the cluster must reject.
+        .allow_overlap()
         .on_assign(move |work, fence| {
             let process = Arc::clone(&for_assign);
             async move { process.on_assign(&work, fence).await }

@@ -120,9 +120,13 @@ class AssignmentTable:
         self._listed, self._view_changes = None, []
         self.drained = update.draining and not self._jobs and not self._ended
 
-    async def stop_all(self) -> None:
+    def cancel_all(self) -> None:
+        """Reports nothing, so the next full list starts the assignments again."""
         for key in list(self._jobs):
             self._stop(key)
+
+    async def stop_all(self) -> None:
+        self.cancel_all()
         jobs = {task: job for tasks in self._stopping.values() for task, job in tasks.items()}
         running = set(jobs)
         while running:

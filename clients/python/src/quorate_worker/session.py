@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Mapping
 
 from quorate.v1.assignment_pb2 import DrainWorker, TakeWork, ViewSeen, WorkKind
 from quorate.v1.session_pb2 import (
+    WORKER_KIND_DATA_NODE,
     AttachRequest,
     AttachResponse,
     CloseSession,
@@ -34,10 +35,20 @@ log = logging.getLogger(__name__)
 
 
 class Session:
-    """Runs `handlers[kind]` for each assignment. Without handlers, the session only announces the worker."""
+    """Runs `handlers[kind]` for each assignment. Without handlers, the session only announces the worker.
+
+    A data node cancels its handlers after two thirds of the TTL without a renewal, and starts them again if the session
+    has survived. With `allow_overlap`, they run through an outage of Quorate, and so beside a successor.
+    """
 
     def __init__(
-        self, coordinator: Coordinator, worker: Worker, handlers: Mapping[WorkKind.ValueType, Handler], ttl: float
+        self,
+        coordinator: Coordinator,
+        worker: Worker,
+        handlers: Mapping[WorkKind.ValueType, Handler],
+        ttl: float,
+        *,
+        allow_overlap: bool = False,
     ) -> None:
         self._coordinator, self._worker, self._handlers, self._ttl = coordinator, worker, handlers, ttl
         self._table = AssignmentTable(handlers, session_id=0, epoch=0)
@@ -45,6 +56,10 @@ class Session:
         self._outbox: asyncio.Queue[AttachRequest | None] = asyncio.Queue()
         self._failover = Failover(ttl)
         self._draining = False
+        self._keeps_deadline = worker.kind == WORKER_KIND_DATA_NODE and not allow_overlap
+        self._deadline: asyncio.TimerHandle | None = None
+        # Set from the deadline until another stream is open, which lists the assignments again.
+        self._is_overdue = False
 
     async def run(self) -> None:
         """Returns after `drain`. If the session is fenced, stops all assignments and opens a new one (rule 8)."""
@@ -57,6 +72,8 @@ class Session:
                     raise
             finally:
                 progress.cancel()
+                if self._deadline:
+                    self._deadline.cancel()
                 await self._table.stop_all()
             if self._draining:
                 return
@@ -103,8 +120,10 @@ class Session:
                     renewals.on_message()
                     if response.closed.why in (SessionClosed.WHY_FENCED, SessionClosed.WHY_CLOSED):
                         return
+                    if self._is_overdue and response.WhichOneof("kind") not in ("opened", "closed"):
+                        break
                     if response.WhichOneof("kind") in ("opened", "kept_alive"):
-                        renewals.on_renewed()
+                        self._extend_deadline(renewals.on_renewed())
                     self._handle(response)
                     sender = sender or asyncio.create_task(self._send_reports_and_keepalives())
         finally:
@@ -115,6 +134,19 @@ class Session:
             if sender:
                 sender.cancel()
         raise ConnectionError("the stream ended")
+
+    def _extend_deadline(self, sent_at: float) -> None:
+        """Rule 14."""
+        if self._keeps_deadline:
+            if self._deadline:
+                self._deadline.cancel()
+            loop, deadline = asyncio.get_running_loop(), sent_at + self._ttl * 2 / 3
+            self._deadline, self._is_overdue = loop.call_at(deadline, self._on_deadline), deadline <= loop.time()
+
+    def _on_deadline(self) -> None:
+        log.warning("the session was not renewed in time; stopping all assignments")
+        self._is_overdue = True
+        self._table.cancel_all()
 
     def _silence_limit(self) -> float:
         return self._ttl if self._table.session_id else timers.OPEN_TIMEOUT
@@ -157,7 +189,7 @@ class Session:
     async def _send_reports_and_keepalives(self) -> None:
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._ttl / 4):
+                async with asyncio.timeout(self._ttl / timers.KEEPALIVE_DIVISOR):
                     while True:
                         self._table.has_reports.clear()
                         if report := self._table.next_report():

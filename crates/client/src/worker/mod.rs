@@ -1,10 +1,10 @@
 //! The worker runtime: turns the cluster's assignments into calls of the worker's handlers.
 
+mod deadline;
 mod handlers;
 pub(crate) mod progress;
 mod runner;
 mod state;
-mod strict;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,21 +20,24 @@ use crate::client::Client;
 use crate::error::{Error, Outcome};
 use crate::session::Session;
 
+use deadline::Deadline;
 use handlers::Handlers;
 pub use handlers::{Fence, HandlerError, Taken};
 pub use progress::Progress;
 use runner::HandlerRunner;
 pub use state::WorkerState;
-use strict::{STRICT_CAPACITY, StrictDeadline};
 
 /// The default session TTL. It applies unless the cluster sees the worker's process close its connections.
 pub(crate) const TTL_DEFAULT: Duration = Duration::from_secs(10);
 const CONCURRENCY_DEFAULT: usize = 16;
+/// The key in a worker's capacity that selects the strict mode.
+const STRICT_CAPACITY: &str = "quorate.strict";
 
 /// A worker that receives assignments from the cluster.
 ///
 /// It manages the session, leader changes and the protocol in `assignment.proto`; you supply the handlers
-/// that take and release an assignment. Work continues while there is no leader. If the session is fenced
+/// that take and release an assignment. Work continues while there is no leader, but a data node releases its
+/// channels before they can move; see [`WorkerBuilder::allow_overlap`]. If the session is fenced
 /// (the cluster has expired or replaced it), running handlers are dropped immediately. A fenced worker does
 /// not open a new session, because another process with the same name may have replaced it, and the two would
 /// keep fencing each other.
@@ -124,6 +127,7 @@ impl Worker {
             worker,
             ttl: TTL_DEFAULT,
             concurrency: CONCURRENCY_DEFAULT,
+            allows_overlap: false,
             handlers: Handlers {
                 on_assign: Box::new(|_, _| async { Ok(Taken::Held) }.boxed()),
                 on_lead: None,
@@ -199,6 +203,7 @@ pub struct WorkerBuilder {
     worker: v1::Worker,
     ttl: Duration,
     concurrency: usize,
+    allows_overlap: bool,
     handlers: Handlers,
 }
 
@@ -237,6 +242,16 @@ impl WorkerBuilder {
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
+        self
+    }
+
+    /// Lets a data node keep its channels through an outage of Quorate, and so beside a successor while it is cut off.
+    ///
+    /// By default, it calls `on_revoke` for each after two thirds of the TTL without a renewal, and takes them again if the
+    /// session has survived. This has no effect on a strict worker.
+    #[must_use]
+    pub fn allow_overlap(mut self) -> Self {
+        self.allows_overlap = true;
         self
     }
 
@@ -316,6 +331,8 @@ impl WorkerBuilder {
     pub async fn start(self) -> Result<Worker, Error> {
         let assignments = Arc::new(SharedAssignments::new());
         let is_strict = self.worker.capacity.get(STRICT_CAPACITY) == Some(&1);
+        let keeps_deadline =
+            is_strict || (self.worker.kind() == v1::WorkerKind::DataNode && !self.allows_overlap);
         let opening = self
             .client
             .session(self.worker, self.ttl)
@@ -333,7 +350,8 @@ impl WorkerBuilder {
             state_sender,
             progress: Arc::default(),
             concurrency: self.concurrency,
-            strict: is_strict.then(|| StrictDeadline {
+            is_strict,
+            deadline: keeps_deadline.then(|| Deadline {
                 confirmed_until: session.confirmed_until.clone(),
                 margin: self.ttl / 3,
                 has_passed: false,

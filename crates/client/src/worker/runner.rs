@@ -13,10 +13,10 @@ use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
+use super::deadline::{self, Deadline};
 use super::handlers::{Fence, Handlers, Taken};
 use super::progress::ProgressTracker;
 use super::state::WorkerState;
-use super::strict::{self, StrictDeadline};
 use crate::assignments::{Action, ActionResult, Shard, SharedAssignments, WorkKey, work_key};
 use crate::session::SessionState;
 use crate::workers::Workers;
@@ -34,7 +34,8 @@ pub(super) struct HandlerRunner {
     pub(super) progress: Arc<ProgressTracker<v1::Work>>,
     /// How many handlers of each kind, taking and releasing, may run at once.
     pub(super) concurrency: usize,
-    pub(super) strict: Option<StrictDeadline>,
+    pub(super) deadline: Option<Deadline>,
+    pub(super) is_strict: bool,
 }
 
 #[derive(Default)]
@@ -92,7 +93,7 @@ impl HandlerRunner {
                     Ok(()) => changed = true,
                     Err(_) => break,
                 },
-                has_passed = strict::crossed(self.strict.as_mut()) => self.assignments.set_suspended(has_passed),
+                has_passed = deadline::crossed(self.deadline.as_mut()) => self.assignments.set_suspended(has_passed),
                 never = &mut reporting => match never {},
                 Some(ended) = active.running.join_next_with_id() => {
                     if let Some((key, result)) = active.on_exit(ended) {
@@ -106,7 +107,7 @@ impl HandlerRunner {
         drop(reporting);
         active.running.shutdown().await;
         // However its session has ended, a strict worker's work moves after the TTL.
-        if self.strict.is_some() {
+        if self.is_strict {
             let left: Vec<_> = self
                 .assignments
                 .inspect(|tracker| tracker.unreleased().cloned().collect());

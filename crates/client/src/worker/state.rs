@@ -11,7 +11,7 @@ pub enum WorkerState {
     Connecting,
     /// The worker accepts assignments.
     Ready,
-    /// The worker has lost its stream to the leader and is trying to resume its session. It keeps working.
+    /// The worker has lost its stream to the leader and is trying to resume its session. It keeps working, a data node until its deadline.
     Jeopardy {
         /// When the last stream was lost.
         since: Instant,

@@ -392,3 +392,24 @@ async fn a_worker_is_listed_as_suspect_until_it_reconnects_to_the_new_leader() {
     client.close().await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_node_without_a_cluster_releases_its_channels_unless_it_allows_an_overlap() {
+    const TTL: Duration = Duration::from_secs(4);
+    let mut cluster = Cluster::start(1).await;
+    cluster.wait_until_idle().await;
+    let (client, held) = (cluster.client(), HeldChannels::default());
+    let _d1 = data_node(&client, "d1", &held).ttl(TTL).start().await.unwrap();
+    let d2 = data_node(&client, "d2", &held).ttl(TTL).allow_overlap();
+    let _d2 = d2.start().await.unwrap();
+    create_collections(&client, 1).await;
+    wait_until_holds(&held, "d1", 1).await;
+    wait_until_holds(&held, "d2", 1).await;
+
+    cluster.stop_replica(0).await;
+    wait_until_holds(&held, "d1", 0).await;
+    // The renewals of the two are at most a sixth of the TTL apart.
+    tokio::time::sleep(TTL / 4).await;
+    assert_eq!(held.count("d2"), 1);
+    client.close().await;
+}

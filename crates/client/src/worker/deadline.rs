@@ -1,4 +1,4 @@
-//! The deadline by which a strict worker gives up its assignments: rule 14 of assignment.proto.
+//! The deadline by which a data node or a strict worker gives up its assignments: rule 14 of assignment.proto.
 
 use std::future::pending;
 use std::time::Duration;
@@ -6,10 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// The key in a worker's capacity that selects the strict mode.
-pub(super) const STRICT_CAPACITY: &str = "quorate.strict";
-
-pub(super) struct StrictDeadline {
+pub(super) struct Deadline {
     pub(super) confirmed_until: watch::Receiver<Instant>,
     /// The time that releases get before the session can expire.
     pub(super) margin: Duration,
@@ -17,7 +14,7 @@ pub(super) struct StrictDeadline {
 }
 
 /// Waits until the deadline passes, or moves into the future again, and returns whether it has passed. Cancel-safe.
-pub(super) async fn crossed(deadline: Option<&mut StrictDeadline>) -> bool {
+pub(super) async fn crossed(deadline: Option<&mut Deadline>) -> bool {
     let Some(deadline) = deadline else {
         return pending().await;
     };
