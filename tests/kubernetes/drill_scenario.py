@@ -49,10 +49,10 @@ def drill(namespace):
 
 
 def copy_volumes(source, target):
-    """Each replica is frozen while its volume is read, as for a snapshot of the volume."""
+    """Each replica is frozen while its volume is read, as for a snapshot of the volume. The reserve is large and holds no data."""
     for name in sorted(source.pods):
         source.kill(name, "SIGSTOP")
-        archive = source.kubectl("exec", name, "--", "sh", "-c", f"cd {VOLUME} && tar -c *")
+        archive = source.kubectl("exec", name, "--", "sh", "-c", f"cd {VOLUME} && find * ! -path '*/RESERVE*' | xargs tar -c --no-recursion")
         source.kill(name, "SIGCONT")
         target.create_claim(f"data-{name}")
         with target.shell(f"data-{name}", VOLUME) as shell:
