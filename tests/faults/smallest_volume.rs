@@ -118,10 +118,10 @@ fn overwrite(volume: fn(u32) -> Volume, rows: Rows) {
             overwrite_hot_keys(cluster).await;
         }
         for process in cluster.processes() {
-            assert!(
-                !process.log().contains("disk space is short"),
-                "{}",
-                process.log()
+            let log = process.log();
+            assert_eq!(
+                log.lines().find(|line| line.contains("disk space is short")),
+                None
             );
         }
     });

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -17,7 +18,9 @@ use super::files::FilesThread;
 use super::lock::DirectoryLock;
 use super::record::Record;
 use super::snapshot_dir::READ_BUFFER_BYTES;
+use super::space::Space;
 use super::threads::on_own_thread;
+use super::usage::SnapshotUse;
 use crate::error::is_device_error;
 use crate::identity::IdentityFile;
 use crate::log_queue::LogQueue;
@@ -55,9 +58,10 @@ impl DiskScrub {
     async fn check_snapshot(&self) -> Option<String> {
         let newest = || self.files.run(|state| Ok(state.snapshots.newest.clone()));
         let path = newest().await.ok()??;
-        let checked = path.clone();
-        let found =
-            on_own_thread(move |is_abandoned| finding(&checked, verify_snapshot(&checked, is_abandoned)));
+        let (checked, space) = (path.clone(), self.files.space.clone());
+        let found = on_own_thread(move |is_abandoned| {
+            finding(&checked, verify_snapshot(&checked, &space, is_abandoned))
+        });
         let found = found.await.ok()??;
         // A newer snapshot may have replaced the file meanwhile.
         (newest().await.ok()?? == path).then_some(found)
@@ -117,8 +121,9 @@ fn finding(path: &Path, verified: io::Result<()>) -> Option<String> {
     is_damage.then(|| format!("{} is damaged ({error})", path.display()))
 }
 
-fn verify_snapshot(path: &Path, is_abandoned: &dyn Fn() -> bool) -> io::Result<()> {
-    match verify(SlowFile::open(path, is_abandoned)?) {
+fn verify_snapshot(path: &Path, space: &Space, is_abandoned: &dyn Fn() -> bool) -> io::Result<()> {
+    let file = space.track_snapshot(SnapshotUse::Read, File::open(path)?);
+    match verify(SlowFile::buffered(file, is_abandoned)) {
         Ok(_) => Ok(()),
         Err(ReadError::Invalid(error)) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         Err(ReadError::Io(error)) => Err(error),
@@ -126,7 +131,8 @@ fn verify_snapshot(path: &Path, is_abandoned: &dyn Fn() -> bool) -> io::Result<(
 }
 
 fn verify_chunk(chunk: &Chunk, is_abandoned: &dyn Fn() -> bool) -> io::Result<()> {
-    let mut input = SlowFile::open(&chunk.path, is_abandoned)?.take(chunk.bytes);
+    let file = Arc::new(File::open(&chunk.path)?);
+    let mut input = SlowFile::buffered(file, is_abandoned).take(chunk.bytes);
     while input.limit() > 0 {
         drop(Record::decode(&mut input)?);
     }
@@ -135,30 +141,47 @@ fn verify_chunk(chunk: &Chunk, is_abandoned: &dyn Fn() -> bool) -> io::Result<()
 
 /// A file that is read at a limited rate, so that the log's syncs do not wait behind it.
 struct SlowFile<'a> {
-    file: File,
+    file: Arc<File>,
     is_abandoned: &'a dyn Fn() -> bool,
 }
 
 impl<'a> SlowFile<'a> {
-    fn open(path: &Path, is_abandoned: &'a dyn Fn() -> bool) -> io::Result<impl BufRead> {
-        let file = File::open(path)?;
+    fn buffered(file: Arc<File>, is_abandoned: &'a dyn Fn() -> bool) -> impl BufRead {
         // Cached pages would hide what is on the disk.
         #[cfg(target_os = "linux")]
-        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
-        Ok(BufReader::with_capacity(
-            READ_BUFFER_BYTES,
-            Self { file, is_abandoned },
-        ))
+        let _ = rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed);
+        BufReader::with_capacity(READ_BUFFER_BYTES, Self { file, is_abandoned })
     }
 }
 
 impl Read for SlowFile<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if (self.is_abandoned)() {
+        // A file that a snapshot or a purge has deleted keeps its space for as long as it is open.
+        if (self.is_abandoned)() || self.file.metadata()?.nlink() == 0 {
             return Err(io::Error::other("the check was abandoned"));
         }
         let read = self.file.read(buffer)?;
         thread::sleep(Duration::from_secs(read as u64) / BYTES_PER_SECOND);
         Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn the_check_of_a_deleted_file_ends_without_a_finding() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        fs::write(&path, vec![0; 2 * READ_BUFFER_BYTES]).unwrap();
+        let is_abandoned = || false;
+        let mut input = SlowFile::buffered(Arc::new(File::open(&path).unwrap()), &is_abandoned);
+        input.read_exact(&mut [0]).unwrap();
+        fs::remove_file(&path).unwrap();
+        let error = input.read_to_end(&mut Vec::new()).unwrap_err();
+        assert_eq!(finding(&path, Err(error)), None);
     }
 }
