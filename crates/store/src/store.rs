@@ -74,7 +74,12 @@ impl LogState {
     #[doc(hidden)]
     #[must_use]
     pub fn is_new(&self) -> bool {
-        self.last == self.purged && self.vote.is_none_or(|vote| !vote.committed)
+        // A restore can leave its mark, which is two uncommitted entries.
+        let index = |position: Option<Position>| position.map(|position| position.index.0);
+        let has_only_a_mark = self.purged.is_some()
+            && index(self.committed) <= index(self.purged)
+            && index(self.last) == index(self.purged).map(|purged| purged + 2);
+        (self.last == self.purged || has_only_a_mark) && self.vote.is_none_or(|vote| !vote.committed)
     }
 }
 

@@ -332,6 +332,7 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
             }
         );
         assert_eq!(state.last, Some(entries[1].position));
+        assert!(state.is_new(), "the mark is no write of the new cluster");
         assert_eq!(
             entries[1].position.term,
             Term(4),
