@@ -71,8 +71,9 @@ pub(super) fn check_standby_time(service: &Service) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "--on-standby may need {:?}, but a holder that is cut off has only {time_left:.1?} for it; raise or remove --ttl \
-         and --stop-margin, or give --standby-time a shorter time in which the hook ends, at most 19s",
+        "--on-standby may need {:?} (--standby-time, or else --hook-timeout), but a holder that is cut off has only \
+         {time_left:.1?} for it; raise or remove --ttl and --stop-margin, or give --standby-time a shorter time in \
+         which the hook ends, at most 19s",
         service.standby_time
     ))
 }
