@@ -378,6 +378,26 @@ async fn the_item_of_a_dropped_worker_moves_after_the_grace_unless_it_is_strict(
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_dropped_worker_keeps_its_item_until_the_guard_is_dropped_or_stuck() {
+    for is_stuck in [false, true] {
+        let setup = Setup::new(1, SECOND).await;
+        let (started, mut guards) = unbounded_channel();
+        let worker = Worker::pool(&setup.client, "pool", "dropped").start(move |item| {
+            let _ = started.send(item.guard());
+            std::future::pending()
+        });
+        let (worker, guard) = (worker.await.unwrap(), guards.recv().await.unwrap());
+        let (_successor, mut starts) = setup.join_pool("successor", false).await;
+        drop(worker);
+        assert!(timeout(20 * SECOND, starts.recv()).await.is_err());
+        assert!(guard.is_cancelled());
+        let _kept = is_stuck.then_some(guard);
+        let limit = if is_stuck { 15 * SECOND } else { 3 * SECOND };
+        timeout(limit, starts.recv()).await.unwrap().unwrap();
+    }
+}
+
 /// A client of 0.9.0 asks for a tunnel first, and lets the replica forward its calls only after the refusal.
 #[tokio::test(start_paused = true)]
 async fn a_connect_request_is_refused_at_once() {

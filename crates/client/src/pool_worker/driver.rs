@@ -16,6 +16,7 @@ use super::opener::Opener;
 use super::runs::Runs;
 use crate::core::Core;
 use crate::error::{Error, Outcome};
+use crate::handle::Handle;
 
 /// Slows down two processes with one name, which keep fencing each other.
 const REJOIN_DELAY: Duration = Duration::from_secs(1);
@@ -30,10 +31,13 @@ pub(super) enum Goal {
 
 pub(super) struct Driver {
     pub(super) core: Arc<Core>,
+    /// Keeps the client open until a dropped worker's runs have ended, because closed connections look like a crash.
+    pub(super) client: Option<Handle>,
     pub(super) open: v1::OpenPoolSession,
     pub(super) metadata: MetadataMap,
     pub(super) runs: Runs,
     pub(super) monitor: PoolWorkerMonitor,
+    /// Closed once the worker is dropped.
     pub(super) goal: watch::Receiver<Goal>,
     /// The last error, until the first session is open.
     pub(super) joined: watch::Sender<Result<(), String>>,
@@ -84,32 +88,32 @@ impl Driver {
             joined: self.joined.clone(),
         };
         let connection = Connection::new(&self.open, sender, self.monitor.clone());
-        // The connection also runs while the worker waits for its handlers, and abandons the session of a dropped worker.
+        // The connection also runs while the worker waits for its handlers.
         let mut connection = tokio::spawn(connection.run(Arc::clone(&self.core.topology), opener));
+        let mut goal = self.goal.clone();
+        let dropped = async move { while goal.changed().await.is_ok() {} };
         let serve = async {
             loop {
                 tokio::select! {
                     biased;
                     Ok(()) = self.goal.changed() => self.pursue_goal().await?,
-                    report = self.runs.next_report() => match report {
-                        Ok(report) => self.send(RequestKind::Report(report)),
-                        // The other runs must end first, because the leader takes the worker's end for a crash.
-                        Err(stuck) => return self.runs.clear_lost().await.and(Err(stuck)),
-                    },
+                    report = self.runs.next_report() => self.send(RequestKind::Report(report?)),
                     Some(event) = events.recv() => self.on_event(event).await?,
                 }
             }
         };
-        tokio::select! {
+        let ended: Result<(), Error> = tokio::select! {
             biased;
-            failed = serve => {
-                // An item is stuck, so the session is abandoned and not closed.
-                events.close();
-                let _ = connection.await;
-                failed
-            }
-            ended = &mut connection => ended.unwrap_or_else(|_| Err(Error::closed(Outcome::Unknown))),
-        }
+            () = dropped => Ok(()),
+            failed = serve => failed,
+            ended = &mut connection => return ended.unwrap_or_else(|_| Err(Error::closed(Outcome::Unknown))),
+        };
+        // The runs must end first, because the leader takes an abandoned session for a crash.
+        let ended = self.runs.clear_lost().await.and(ended);
+        drop(self.client.take());
+        events.close();
+        let _ = connection.await;
+        ended
     }
 
     async fn on_event(&mut self, event: Event) -> Result<(), Error> {

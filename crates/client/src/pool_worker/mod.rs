@@ -258,6 +258,7 @@ impl PoolWorkerBuilder {
         let (joined_sender, joined) = watch::channel(Err("no leader has responded".to_owned()));
         let driver = Driver {
             core: Arc::clone(self.handle.core()),
+            client: Some(self.handle.clone()),
             open: self.open,
             metadata: self.metadata,
             runs: Runs::new(handler, Tasks::new(self.stop_timeout, self.monitor.clone())),
@@ -278,7 +279,7 @@ impl PoolWorkerBuilder {
 }
 
 /// A running worker of a pool. It follows the leader, and joins again if it loses its session. Dropping it cancels
-/// its handlers, and looks like a crash to the cluster.
+/// its handlers. Once they and their guards have ended or are stuck, it looks like a crash to the cluster.
 #[derive(Debug)]
 #[must_use = "dropping the worker stops it"]
 pub struct PoolWorker {
@@ -287,6 +288,13 @@ pub struct PoolWorker {
     goal: watch::Sender<Goal>,
     joined: watch::Receiver<Result<(), String>>,
     driver: JoinSet<Result<usize, Error>>,
+}
+
+impl Drop for PoolWorker {
+    fn drop(&mut self) {
+        // The driver keeps the session until the runs have ended.
+        self.driver.detach_all();
+    }
 }
 
 impl PoolWorker {
