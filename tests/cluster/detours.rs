@@ -12,6 +12,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::proxy::memory_network::{Action, MemoryNetwork, Packet};
+use crate::support::create_collection;
 
 const SECOND: Duration = Duration::from_secs(1);
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -395,6 +396,41 @@ async fn a_dropped_worker_keeps_its_item_until_the_guard_is_dropped_or_stuck() {
         let _kept = is_stuck.then_some(guard);
         let limit = if is_stuck { 15 * SECOND } else { 3 * SECOND };
         timeout(limit, starts.recv()).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_data_node_that_is_dropped_or_closed_releases_its_channel_before_it_moves() {
+    for is_closed in [false, true] {
+        let setup = Setup::new(1, SECOND).await;
+        let (sender, mut events) = unbounded_channel::<(&str, &str)>();
+        let node = |name: &'static str| {
+            let (taken, released) = (sender.clone(), sender.clone());
+            Worker::builder(&setup.client, v1::WorkerKind::DataNode, name, "node:1")
+                .on_assign(move |_, _| {
+                    let _ = taken.send((name, "takes"));
+                    async { Ok(()) }
+                })
+                .on_revoke(move |_| {
+                    let released = released.clone();
+                    async move {
+                        sleep(5 * SECOND).await;
+                        let _ = released.send((name, "has released"));
+                    }
+                })
+        };
+        let old = node("old").start().await.unwrap();
+        create_collection(&setup.client, "books", 1).await;
+        assert_eq!(events.recv().await, Some(("old", "takes")));
+        let _new = node("new").start().await.unwrap();
+        if is_closed {
+            old.close().await.unwrap();
+        } else {
+            drop(old);
+        }
+        for want in [("old", "has released"), ("new", "takes")] {
+            assert_eq!(timeout(60 * SECOND, events.recv()).await, Ok(Some(want)));
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate_api::v1;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::assignments::{AssignmentTracker, Shard, SharedAssignments, work_key};
@@ -45,7 +45,7 @@ const STRICT_CAPACITY: &str = "quorate.strict";
 /// A handler that can take longer than a few seconds should report its [`Progress`].
 ///
 /// Dropping it without [`Worker::drain`] or [`Worker::close`] stops its handlers and looks like a crash to
-/// the cluster.
+/// the cluster. A data node first releases its channels, unless it allows an overlap.
 ///
 /// # Examples
 ///
@@ -99,11 +99,38 @@ const STRICT_CAPACITY: &str = "quorate.strict";
 /// ```
 #[derive(Debug)]
 pub struct Worker {
-    session: Session,
+    /// `None` only while the worker is closed or dropped.
+    session: Option<Session>,
     assignments: Arc<SharedAssignments>,
     states: watch::Receiver<WorkerState>,
-    /// For a strict worker: how long `close` waits for the releases.
+    /// For a worker with a deadline: how long its end waits for the releases.
     release_timeout: Option<Duration>,
+    /// Takes the session of a dropped worker, and keeps it until the assignments are released.
+    keeper: Option<oneshot::Sender<Session>>,
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        if let (Some(keeper), Some(session)) = (self.keeper.take(), self.session.take()) {
+            let _ = keeper.send(session);
+        }
+    }
+}
+
+/// Releases all assignments, unless the session ends first.
+async fn release_all(
+    assignments: &SharedAssignments,
+    mut states: watch::Receiver<WorkerState>,
+    limit: Duration,
+) -> Result<(), Error> {
+    tokio::select! {
+        biased;
+        _ = states.wait_for(|state| state.is_over()) => Ok(()),
+        released = timeout(limit, assignments.release_all()) => released.map_err(|_| Error::Unavailable {
+            outcome: Outcome::NotExecuted,
+            why: format!("`on_revoke` did not return within {limit:?}, so the session is left to expire"),
+        }),
+    }
 }
 
 impl Worker {
@@ -146,7 +173,7 @@ impl Worker {
     /// Returns the worker's session.
     #[must_use]
     pub fn session(&self) -> &Session {
-        &self.session
+        self.session.as_ref().expect("a live worker has a session")
     }
 
     /// Returns the assignments that the worker holds, including the index tasks in progress.
@@ -180,20 +207,16 @@ impl Worker {
     }
 
     /// Ends the session immediately and drops running handlers. The cluster reassigns the work. A strict
-    /// worker first releases its assignments.
-    pub async fn close(self) -> Result<(), Error> {
-        if let Some(limit) = self.release_timeout {
-            let mut states = self.state();
-            tokio::select! {
-                biased;
-                _ = states.wait_for(|state| state.is_over()) => {}
-                released = timeout(limit, self.assignments.release_all()) => released.map_err(|_| Error::Unavailable {
-                    outcome: Outcome::NotExecuted,
-                    why: format!("`on_revoke` did not return within {limit:?}, so the session is left to expire"),
-                })?,
-            }
+    /// worker first releases its assignments, and so does a data node that allows no overlap.
+    pub async fn close(mut self) -> Result<(), Error> {
+        let released = match self.release_timeout {
+            Some(limit) => release_all(&self.assignments, self.state(), limit).await,
+            None => Ok(()),
+        };
+        match (released, self.session.take()) {
+            (Ok(()), Some(session)) => session.close().await,
+            (released, _) => released,
         }
-        self.session.close().await
     }
 }
 
@@ -248,7 +271,7 @@ impl WorkerBuilder {
     /// Lets a data node keep its channels through an outage of Quorate, and so beside a successor while it is cut off.
     ///
     /// By default, it calls `on_revoke` for each after two thirds of the TTL without a renewal, and takes them again if the
-    /// session has survived. This has no effect on a strict worker.
+    /// session has survived. It also calls it when it is closed or dropped. This has no effect on a strict worker.
     #[must_use]
     pub fn allow_overlap(mut self) -> Self {
         self.allows_overlap = true;
@@ -358,11 +381,24 @@ impl WorkerBuilder {
             }),
         };
         self.client.handle.core().spawn(runner.run(self.client.workers()));
+        // The cluster takes a dropped session for a crash, after which only a strict worker's work waits for the TTL.
+        let (keeper, dropped) = oneshot::channel::<Session>();
+        if keeps_deadline && !is_strict {
+            let (assignments, states, limit) = (Arc::clone(&assignments), states.clone(), self.ttl);
+            self.client.handle.core().spawn(async move {
+                if let Ok(_session) = dropped.await
+                    && let Err(error) = release_all(&assignments, states, limit).await
+                {
+                    tracing::error!(%error, "a dropped data node has not released its channels");
+                }
+            });
+        }
         Ok(Worker {
-            session,
+            session: Some(session),
             assignments,
             states,
-            release_timeout: is_strict.then_some(self.ttl),
+            release_timeout: keeps_deadline.then_some(self.ttl),
+            keeper: Some(keeper),
         })
     }
 }
