@@ -111,8 +111,6 @@ type runTable struct {
 	prepares     bool
 	stopTimeout  time.Duration
 	endedOrStuck chan struct{}
-	// Called when a run is stuck whose item the cluster may have given to another worker.
-	endSession func()
 
 	mu         sync.Mutex
 	runs       map[runID]*run
@@ -134,7 +132,7 @@ type runTable struct {
 func newRunTable(ctx context.Context, handler Handler, w Worker) *runTable {
 	t := &runTable{
 		handler: handler, log: w.Logger, hasDeadline: !w.AllowOverlap, prepares: w.prepares,
-		stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0, endSession: func() {},
+		stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0,
 		changed: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
 		runs: map[runID]*run{}, newest: map[string]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
 	}
@@ -256,9 +254,12 @@ func (t *runTable) watchStop(r *run) {
 	}
 }
 
+// endIfLostAndStuck cancels all runs if a stuck one's item may have a new owner. That ends the worker.
 func (t *runTable) endIfLostAndStuck(r *run) {
 	if _, isStuck := t.stuck[r]; isStuck && !r.isCopy && t.runs[r.runID] != r {
-		t.endSession()
+		t.waitsForStuck = false
+		t.cancel()
+		notify(t.endedOrStuck)
 	}
 }
 

@@ -83,7 +83,6 @@ func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (er
 		drained: make(chan struct{}, 1),
 		close:   make(chan struct{}),
 	}
-	s.runs.endSession = end
 	if w.Monitor != nil {
 		w.Monitor.session.Store(s)
 	}
@@ -98,10 +97,10 @@ func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (er
 		close(ended)
 	}()
 	select {
-	case <-ended:
+	case <-s.runs.ctx.Done():
 	case <-ctx.Done():
 		if s.opened.Load() != nil {
-			sleep(alive, w.DrainTimeout, s.drained)
+			sleep(s.runs.ctx, w.DrainTimeout, s.drained)
 			// A close would release the items of stuck handlers too.
 			if s.runs.stopAll() == nil {
 				close(s.close)
@@ -109,9 +108,11 @@ func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (er
 			}
 		}
 	}
+	// The handlers end first, because their items move once the session does.
+	stuck := s.runs.stopAll()
 	end()
 	<-ended
-	if stuck := s.runs.stopAll(); stuck != nil {
+	if stuck != nil {
 		return errors.Join(err, stuck)
 	}
 	return err

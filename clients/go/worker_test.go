@@ -11,13 +11,16 @@ import (
 	"quorate/clients/go/internal/wire"
 )
 
-// A scripted worker has the test as its leader. The cleanup of its item "stuck" waits for unstick.
+// A scripted worker has the test as its leader. The cleanup of its item "stuck" waits for unstick, and that
+// of "slow" for cleanedUp.
 type scripted struct {
 	*fake
-	stream  arrival
-	monitor Monitor
-	unstick chan struct{}
-	result  chan error
+	stream    arrival
+	monitor   Monitor
+	unstick   chan struct{}
+	cleanedUp chan struct{}
+	leave     context.CancelFunc
+	result    chan error
 }
 
 func newScripted(t *testing.T, w Worker, setups ...func(*fake)) *scripted {
@@ -28,7 +31,9 @@ func newScripted(t *testing.T, w Worker, setups ...func(*fake)) *scripted {
 		time.Sleep(time.Millisecond)
 	}
 	w.Monitor = &s.monitor
-	go func() { s.result <- w.Run(s.ctx, s.conn, s.handle) }()
+	ctx, leave := context.WithCancel(s.ctx)
+	s.leave, s.cleanedUp = leave, make(chan struct{})
+	go func() { s.result <- w.Run(ctx, s.conn, s.handle) }()
 	s.stream = s.at(1)
 	s.receive()
 	s.send(&wire.JoinPoolResponse{Opened: &wire.SessionOpened{SessionId: 1, Epoch: 1}})
@@ -38,8 +43,11 @@ func newScripted(t *testing.T, w Worker, setups ...func(*fake)) *scripted {
 func (s *scripted) handle(ctx context.Context, item Item) error {
 	item.Ready()
 	<-ctx.Done()
-	if item.Key == "stuck" {
+	switch item.Key {
+	case "stuck":
 		<-s.unstick
+	case "slow":
+		<-s.cleanedUp
 	}
 	return nil
 }
@@ -106,6 +114,35 @@ func TestAStuckHandlerEndsTheWorkerOnlyOnceItsItemIsLost(t *testing.T) {
 	equal(t, len(s.result), 0)
 	s.order(wire.RunOrder_ACTION_FORGET, "stuck")
 	equal(t, errors.Is(<-s.result, ErrStopTimeout), true)
+}
+
+func TestALostStuckHandlerEndsTheSessionOnlyAfterTheOtherHandlers(t *testing.T) {
+	for _, isDraining := range []bool{false, true} {
+		s := newScripted(t, Worker{TTL: time.Hour, StopTimeout: time.Millisecond, DrainTimeout: time.Hour})
+		defer close(s.unstick)
+		s.order(wire.RunOrder_ACTION_RUN, "stuck")
+		s.expect(wire.RunReport_STATE_READY, "stuck")
+		s.order(wire.RunOrder_ACTION_STOP, "stuck")
+		s.awaitState(WorkerState{Connected: true, Running: 1, Stuck: []string{"stuck"}})
+		runs := s.monitor.session.Load().runs
+		runs.mu.Lock()
+		runs.stopTimeout = time.Hour
+		runs.mu.Unlock()
+		s.order(wire.RunOrder_ACTION_RUN, "slow")
+		s.expect(wire.RunReport_STATE_READY, "slow")
+		if isDraining {
+			s.leave()
+			equal(t, s.receive().Drain != nil, true)
+		}
+		s.order(wire.RunOrder_ACTION_FORGET, "stuck")
+		<-runs.ctx.Done()
+		// A report shows that the session still lives.
+		s.order(wire.RunOrder_ACTION_RUN, "late")
+		s.expect(wire.RunReport_STATE_STOPPED, "late")
+		equal(t, len(s.result), 0)
+		close(s.cleanedUp)
+		equal(t, errors.Is(<-s.result, ErrStopTimeout), true)
+	}
 }
 
 func TestWithoutAStopTimeoutOnlyALostSessionEndsTheWaitForAStuckHandler(t *testing.T) {
