@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import sys
 
 import pytest
 from fake_cluster import with_channel
@@ -114,6 +115,36 @@ async def test_a_stuck_handler_ends_the_worker_only_once_its_item_is_lost(fake, 
         await leader.send(**loss)
         with pytest.raises(StopTimeout):
             await running
+
+
+@with_channel()
+async def test_a_cancellation_that_a_child_task_drops_ends_the_worker_once_the_item_is_lost(fake, channel):
+    if sys.version_info >= (3, 12):
+        pytest.skip("`wait_for` keeps its cancellations")
+    is_over = asyncio.Event()
+
+    async def ready():
+        pass
+
+    async def child():
+        while not is_over.is_set():
+            await asyncio.wait_for(ready(), 60)
+
+    async def handle(item):
+        item.ready()
+        await asyncio.create_task(child())
+
+    running = asyncio.create_task(PoolWorker(channel, "p", "w", ttl=600, stop_timeout=0.01).run(handle))
+    try:
+        leader = await Leader().accept(fake)
+        await leader.order("RUN", "a")
+        await leader.expect("READY", "a")
+        await leader.order("FORGET", "a")
+        with pytest.raises(StopTimeout) as raised:
+            await running
+        assert raised.value.keys == ("a",)
+    finally:
+        is_over.set()
 
 
 def test_a_strict_worker_cannot_allow_an_overlap():

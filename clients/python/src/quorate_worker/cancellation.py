@@ -4,6 +4,8 @@ One `Task.cancel` is too few: Python 3.11's `wait_for` drops a cancellation that
 too many: the second interrupts a `finally`, and a program that exits has usually sent the first. So the task is cancelled
 only while no cancellation is in progress. One is in progress from its request until the handler has let go of the
 `CancelledError`, which a `finally` or `except` block holds on to.
+
+A cancellation that a child task drops looks like that child's clean-up, so it is not repeated. The handler is then stuck.
 """
 
 import asyncio
