@@ -163,16 +163,16 @@ def warned_of_wrong_update(moves_there, misses_update=False):
         return "warned"
 
 
-def warned_of_growing_after_a_move():
+def grows_after_a_move():
+    """A sole member records its new address by itself, so the learner is given that one."""
     with Cluster("ips", 1) as cluster:
         cluster.form()
         cluster.stop("n1")
         cluster.ips["n1"] = next(cluster.free_ips)
         cluster.form()
         cluster.add_learner()
-        cluster.run(until("the warning", lambda: cluster.command_in("n1", WARNING, "etcdctl")))
         restart_unaided(cluster)
-        return "warned"
+        return "unaided"
 
 
 def reverted_disks():
@@ -244,7 +244,7 @@ def main(pattern=""):
     tests["warning/update-followed"] = partial(warned_of_wrong_update, True)
     tests["warning/missed-update-undone"] = partial(warned_of_wrong_update, False, misses_update=True)
     tests["warning/missed-update-followed"] = partial(warned_of_wrong_update, True, misses_update=True)
-    tests["warning/grown"] = warned_of_growing_after_a_move
+    tests["grown-after-a-move"] = grows_after_a_move
     names = [name for name in tests if re.search(pattern, name)]
     with ThreadPoolExecutor(CELLS_AT_ONCE) as pool:
         results = list(pool.map(lambda name: passes(name, tests[name]), names))
