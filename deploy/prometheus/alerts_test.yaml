@@ -182,8 +182,8 @@ tests:
             exp_annotations:
               summary: No majority of the replicas has disk space, so new data is rejected
               description: >-
-                quorate  rejects writes that add data. Free space on the replicas' volumes, grow them, or delete data
-                and compact.
+                quorate  rejects writes that add data. Free space on the replicas' volumes, or grow them.
+                quorate status says whether deleting data helps.
 
   # The pools approach their limit, and the users do not.
   - interval: 1m
