@@ -149,7 +149,9 @@ impl Space {
         self.check_snapshot_fits(file, end)?;
         // After a denial, the volume has no room, whatever it reports.
         let release = |shared: &Shared| {
-            shared.fits(file, end, 0) && shared.reserve.release_files(end.saturating_sub(allocated(file)))
+            // Release no more than is needed: the rest may not show as free, as among ext4's blocks for root.
+            let missing = end.saturating_sub(allocated(file)) + WRITE_OVERHEAD_BYTES;
+            shared.fits(file, end, 0) && shared.reserve.release(missing)
         };
         loop {
             match file.write_all_at(bytes, offset) {
