@@ -122,7 +122,13 @@ def test_one_forwarded_port_is_enough_for_the_commands(built, forwarded_port, tm
     replicas = json.loads(run("status", "--output=json"))["replicas"]
     assert sorted(replica["status"]["role"] for replica in replicas) == ["follower", "follower", "leader"]
     run("member", "list")
-    run("snapshot", "save", tmp_path / "backup.snap")
+    if binary == "released":
+        # It receives the backup, but cannot verify one of a later feature level.
+        with pytest.raises(subprocess.CalledProcessError) as too_new:
+            run("snapshot", "save", tmp_path / "backup.snap")
+        assert "install the release that the other replicas run" in too_new.value.stderr
+    else:
+        run("snapshot", "save", tmp_path / "backup.snap")
     assert run("run", "--role", "r", "--", "echo", "HOLDS").split() == ["HOLDS"]
     successor = max(cluster.members.keys() - {cluster.leader()})
     run("leader", "transfer", "--to", successor)
