@@ -220,7 +220,7 @@ impl DiskVerdict {
     /// This verdict after the replica has reclaimed space. Data may have been deleted after the snapshot began.
     pub(crate) fn after_reclaim(self) -> Self {
         Self {
-            was_short: self.is_short,
+            was_short: self.was_short && self.is_low,
             ..self
         }
     }
@@ -335,6 +335,17 @@ mod tests {
             u8::from(verdict.is_short)
         });
         assert_eq!(short, [0, 0, 0, 0, 0, 1, 1, 0]);
+    }
+
+    #[test]
+    fn data_that_is_deleted_during_the_snapshot_after_a_shortage_is_returned_too() {
+        let short = plan(account(600, 60, [100, 6, 100])).verdict;
+        let low = settled(account(600, 200, [100, 6, 100]), short, Reclaim::Possible).verdict;
+        assert!(short.is_short && low.is_low && !low.is_short);
+        let emptied = account(600, 200, [100, 0, 0]);
+        let next = settled(emptied, low.after_reclaim(), Reclaim::Possible);
+        assert!(next.reclaims);
+        assert!(!settled(emptied, next.verdict.after_reclaim(), Reclaim::Possible).reclaims);
     }
 
     #[test]
