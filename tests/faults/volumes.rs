@@ -48,14 +48,17 @@ impl Volume {
             .create(true)
             .open(self.path("filler"))
             .unwrap();
-        let mut space_to_leave = File::create(self.path("spare")).unwrap();
-        space_to_leave.write_all(&vec![0; (mib << 20) as usize]).unwrap();
+        // A full XFS cannot create even an empty file.
+        if mib > 0 {
+            fs::write(self.path("spare"), vec![0; (mib << 20) as usize]).unwrap();
+        }
         for block in [vec![0; 1 << 20], vec![0; 1 << 10]] {
             let error = std::iter::repeat_with(|| file.write_all(&block)).find_map(Result::err);
             assert_eq!(error.unwrap().kind(), ErrorKind::StorageFull);
         }
-        drop(space_to_leave);
-        self.remove("spare");
+        if mib > 0 {
+            self.remove("spare");
+        }
     }
 
     /// Leaves `mib` MiB available. Unlike [`Self::fill_except`], it never takes more, even for a moment.
