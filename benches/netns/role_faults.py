@@ -45,8 +45,10 @@ OUTAGE_SECONDS_MAX = 20
 FAULT_SECONDS_MAX = 5
 SECOND_FAULT_SHARE = 0.25
 PARTITION_SECONDS = 8
-# After `kill-both`, only the kernel removes the address: after the TTL of 3 s, with a timer that is rounded to seconds.
+# Without the supervisor and the watchdog, only the kernel removes the address: after the TTL of 3 s, with a timer that
+# is rounded to seconds.
 ADDRESS_EXPIRY_SECONDS_MAX = 5
+SUPERVISOR_FAULTS = {"kill-supervisor", "freeze-supervisor", "freeze-both"}
 
 
 def interleaved_writes(pair: Pair) -> tuple[int, int]:
@@ -63,10 +65,11 @@ def tokens_rise(pair: Pair) -> bool:
 
 
 class AddressMonitor:
-    """Counts the samples in which both hosts have the virtual IP: as `expiring` shortly after `kill-both`, or else as `doubled`."""
+    """Counts the samples in which both hosts have the virtual IP: as `expiring` if it is left to the kernel, or else as `doubled`."""
 
     def __init__(self, pair: Pair) -> None:
         self.samples = self.doubled = self.expiring = 0
+        self.doubled_at: set[str] = set()
         self.expiry_deadlines: dict[int, float] = {}
         self.entry = f"-- {pair.hosts.virtual_ip}\n".encode()
         self.tables = [self.open_routes(pair, host) for host in CANDIDATES]
@@ -92,6 +95,7 @@ class AddressMonitor:
                 self.expiring += 1
             elif all(held):
                 self.doubled += 1
+                self.doubled_at.add(time.strftime("%T"))
             await asyncio.sleep(0.01)
 
 
@@ -188,6 +192,10 @@ async def leader_changes_keep_the_role(pair: QuoratePair) -> bool:
     return (await first_response(pair))[0] == before
 
 
+def disables_supervisor_and_watchdog(faults: list[str]) -> bool:
+    return "kill-both" in faults or ("kill-watchdog" in faults and not SUPERVISOR_FAULTS.isdisjoint(faults))
+
+
 async def random_faults(pair: QuoratePair, count: int, monitor: AddressMonitor) -> tuple[Counter[str], float]:
     """Deals the faults from shuffled decks, so that a short run has every kind. Also returns the longest outage."""
     deck = itertools.chain.from_iterable(random.sample(FAULTS, len(FAULTS)) for _ in itertools.count())
@@ -206,9 +214,9 @@ async def random_faults(pair: QuoratePair, count: int, monitor: AddressMonitor) 
         leader, _ = await pair.cluster.settle()
         dealt = list(itertools.islice(deck, 2 if random.random() < SECOND_FAULT_SHARE else 1))
         async with contextlib.AsyncExitStack() as faults:
-            for fault in dealt:
+            for count_so_far, fault in enumerate(dealt, 1):
                 print(f"{time.strftime('%T')} {fault} with {active}", file=sys.stderr, flush=True)
-                if fault == "kill-both":
+                if disables_supervisor_and_watchdog(dealt[:count_so_far]):
                     monitor.expiry_deadlines[active.host] = time.monotonic() + ADDRESS_EXPIRY_SECONDS_MAX
                 await faults.enter_async_context(injected(fault, pair, active, leader))
                 if len(dealt) == 1 and random.random() < LASTING_FAULT_SHARE:
@@ -239,7 +247,7 @@ async def check(binary: Path, directory: Path, count: int) -> bool:
     print(json.dumps({"system": pair.system, "outage_max_s": round(outage, 1), "expiring": monitor.expiring} | figures), flush=True)
     problems = {
         "the writes of two programs are interleaved": interleaved,
-        "both hosts had the virtual IP": monitor.doubled,
+        f"both hosts had the virtual IP at {sorted(monitor.doubled_at)}": monitor.doubled,
         "a healthy candidate did not serve in time": outage > OUTAGE_SECONDS_MAX,
         "a fencing token did not rise": not tokens_rise(pair),
         "a change of Quorate's leader moved the role": not role_stayed,
