@@ -385,7 +385,8 @@ impl WorkerBuilder {
         let (keeper, dropped) = oneshot::channel::<Session>();
         if keeps_deadline && !is_strict {
             let (assignments, states, limit) = (Arc::clone(&assignments), states.clone(), self.ttl);
-            self.client.handle.core().spawn(async move {
+            // Closing the client waits for its own tasks, and this one lasts as long as the worker.
+            tokio::spawn(async move {
                 if let Ok(_session) = dropped.await
                     && let Err(error) = release_all(&assignments, states, limit).await
                 {
