@@ -198,6 +198,9 @@ func (p *pathChooser) returnToDirectPath(ctx context.Context, detour *replica) {
 	conn := detour.conn
 	if conn != nil && t.detour == detour && p.ctx.Err() == nil {
 		// The detour's route does not end yet, so that its calls can finish.
+		if t.route != nil {
+			t.route.isDraining.Store(true)
+		}
 		t.detour = nil
 		t.setRoute(nil)
 		t.reroute()

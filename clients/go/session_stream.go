@@ -158,7 +158,7 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
 	return time.Since(sentAt)
 }
 
-// waitUntilLost returns true when the stream is silent although its connection is not.
+// waitUntilLost returns true when the stream is silent although its connection is not, or its route drains.
 func (s *sessionStream) waitUntilLost(ctx context.Context, late <-chan struct{}) bool {
 	for {
 		select {
@@ -172,7 +172,7 @@ func (s *sessionStream) waitUntilLost(ctx context.Context, late <-chan struct{})
 			if ctx.Err() != nil || s.quietSince.get().After(since) || len(s.pending) == 0 {
 				continue
 			}
-			if s.route.link.heardAt.get().After(since) {
+			if s.route.link.heardAt.get().After(since) || s.route.isDraining.Load() {
 				return true
 			}
 			s.quietSince.setNow()

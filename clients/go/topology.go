@@ -31,6 +31,8 @@ type route struct {
 	link   *connection
 	// Signals a response that takes so long that the path needs a check.
 	overdue chan struct{}
+	// Another route has taken over, and nothing checks this one's path while its calls finish.
+	isDraining atomic.Bool
 }
 
 // expectResponse reports an overdue response, unless the timer is stopped in time.
@@ -253,7 +255,7 @@ func (t *topology) reroute() {
 	}
 	if found != nil {
 		ctx, cancel := context.WithCancel(t.ctx)
-		t.setRoute(&route{found.conn.ClientConn, found.node, ctx, cancel, found.conn, make(chan struct{}, 1)})
+		t.setRoute(&route{conn: found.conn.ClientConn, node: found.node, ctx: ctx, cancel: cancel, link: found.conn, overdue: make(chan struct{}, 1)})
 	}
 }
 

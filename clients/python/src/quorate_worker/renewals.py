@@ -42,7 +42,7 @@ class Renewals:
         self._overdue.cancel()
 
     async def wait_until_lost(self, limit: Callable[[], float]) -> None:
-        """Returns when the stream has been silent for `limit` seconds although its connection has not."""
+        """Returns when the stream has been silent for `limit` seconds although its connection has not, or its route drains."""
         while True:
             await self._late.wait()
             while self._sent_at:
@@ -50,7 +50,7 @@ class Renewals:
                 await sleep_patiently(since + limit() - time.monotonic())
                 if self._quiet_since > since:
                     continue
-                if self._route.connection.heard_at > since:
+                if self._route.connection.heard_at > since or self._route.is_draining:
                     return
                 self._quiet_since = time.monotonic()
                 self._route.overdue.set()

@@ -46,6 +46,8 @@ class Route:
         self.on_end: set[Callable[[], object]] = set()
         # Set when a response takes so long that the path needs a check.
         self.overdue = asyncio.Event()
+        # Another route has taken over, and nothing checks this one's path while its calls finish.
+        self.is_draining = False
 
     def expect_response(self) -> asyncio.TimerHandle:
         """Reports an overdue response, unless the timer is cancelled in time."""
@@ -259,6 +261,7 @@ class Topology:
         await paths.wait_for_direct_path()
         if self.route and self.route.connection is detour.connection:
             # The detour's route does not end yet, so that its calls can finish.
+            self.route.is_draining = True
             detour.draining, self.route, self._detour = self.route, None, Replica()
             self._set_route(None)
             self._reroute()
