@@ -113,6 +113,10 @@ pub const RECLAIMED_PER_COMMAND_MAX: usize = 512;
 pub const JOB_STEP_OBJECTS_MAX: usize = 256;
 /// Worker reports in one message, which becomes one log entry.
 pub const REPORTS_PER_MESSAGE_MAX: usize = 512;
+/// Longest report of a pool's item, in bytes. The leader keeps one for each item in memory.
+pub const ITEM_REPORT_BYTES_MAX: usize = 256;
+/// Reports of a pool's items in one message.
+pub const ITEM_REPORTS_PER_BATCH_MAX: usize = 1_024;
 /// Longest stored failure reason of an assignment, in bytes.
 pub const FAILURE_REASON_BYTES_MAX: usize = 255;
 /// How long the balancer leaves a manually moved assignment in place, in milliseconds of log time. That is
@@ -236,6 +240,9 @@ mod tests {
     const _: () = assert!(COMMAND_BYTES_MAX < APPEND_BYTES_MAX);
     const _: () = assert!(APPEND_BYTES_MAX + PROPOSAL_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
     const _: () = assert!(REPORTS_PER_MESSAGE_MAX * (1 + INDEX_FILES_MAX) < REQUEST_ENTRIES_MAX);
+    const _: () = assert!(
+        ITEM_REPORTS_PER_BATCH_MAX * (NAME_BYTES_MAX + ITEM_REPORT_BYTES_MAX + 32) < REQUEST_BYTES_MAX
+    );
     const _: () = assert!(PAGE_ROWS_DEFAULT <= PAGE_ROWS_MAX);
     const _: () = assert!(SHARDS_MAX <= PHYSICAL_CHANNELS);
     const _: () = assert!(COMMAND_BYTES_MAX < WATCH_HISTORY_BYTES);
