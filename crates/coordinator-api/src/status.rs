@@ -253,8 +253,8 @@ fn reason(rejection: &Rejection) -> v1::Reason {
         Rejection::ClientResultsLimit => Reason::ClientAnswersLimit,
         Rejection::ClientLimit => Reason::ClientLimit,
         Rejection::FeatureLevel { .. } => Reason::FeatureLevel,
-        // The coordinator API never produces these. The etcd API maps them to etcd's errors.
-        Rejection::Kv(_) => Reason::Unspecified,
+        // The coordinator API never produces these. The etcd API and the embedding API have errors for them.
+        Rejection::Kv(_) | Rejection::NotOwner { .. } => Reason::Unspecified,
     }
 }
 

@@ -192,6 +192,7 @@ impl Audit {
             TableTag::Scoped => self.scoped_rows += 1,
             TableTag::Pool
             | TableTag::PoolItem
+            | TableTag::PoolItemValue
             | TableTag::PoolSession
             | TableTag::WorkName
             | TableTag::NamedWork => pool::audit::is_valid_row(key, value).then_some(())?,

@@ -39,7 +39,10 @@ fn object_count(command: &CoordinatorCommand) -> Option<usize> {
         Command::ExpireLeases { ids } => ids.is_empty().then_some(0),
         Command::Work(work) => item_count(work),
         Command::Pool(pool) => match &pool.change {
-            PoolChange::Put { .. } | PoolChange::Delete(_) | PoolChange::SetWeight { .. } => Some(1),
+            PoolChange::Put { .. }
+            | PoolChange::Delete(_)
+            | PoolChange::SetWeight { .. }
+            | PoolChange::SetValue { .. } => Some(1),
             PoolChange::Report { reports, .. } => Some(reports.len()),
             PoolChange::Work(work) => item_count(work),
             _ => None,

@@ -29,6 +29,6 @@ impl CoordinatorCommand {
 impl PoolCommand {
     /// See [`CoordinatorCommand::grows_state`].
     pub fn grows_state(&self) -> bool {
-        matches!(self.change, PoolChange::Put { .. })
+        matches!(self.change, PoolChange::Put { .. } | PoolChange::SetValue { .. })
     }
 }

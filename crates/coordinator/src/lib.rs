@@ -42,13 +42,15 @@ pub use command::{
 pub use elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, TransferRole};
 pub use elected_role::election::role_expiry_ms;
 pub use elected_role::row::{ElectedRole, RoleCandidate, RoleHolder};
-pub use handlers::pool::check_pool_item;
+pub use handlers::pool::{check_item_value, check_pool_item};
 pub use lease::Lease;
 pub use object_id::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
 };
 pub use pool::command::{PoolChange, PoolCommand, RunReport};
-pub use pool::row::{POOL_WEIGHT_MAX, POOLS_MAX, PoolItem, TOTAL_BYTES_MAX as POOLS_BYTES_MAX};
+pub use pool::row::{
+    ITEM_VALUE_BYTES_MAX, POOL_WEIGHT_MAX, POOLS_MAX, PoolItem, TOTAL_BYTES_MAX as POOLS_BYTES_MAX,
+};
 pub use reads::health::{SetAsideWork, SickWorker};
 pub use reads::pools::{PoolSummary, PoolView};
 pub use reads::transitions::HealthTransition;

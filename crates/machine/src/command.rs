@@ -96,7 +96,7 @@ impl Command {
     pub fn feature_level(&self) -> u32 {
         match self {
             Self::Kv(command) => command.feature_level(),
-            Self::CheckedTxn(_) => feature::CHECKED_TXNS,
+            Self::CheckedTxn(txn) => txn.feature_level(),
             Self::MarkRestored { .. } => feature::RESTORE_MARK,
             Self::Coordinator(command) => command.feature_level(),
             Self::AsUser(_, command) => command.feature_level().max(feature::KV_AUTH),

@@ -43,4 +43,4 @@ pub use outcome::{decode_outcome, encode_outcome};
 pub use rejection::Rejection;
 pub use reply::{Outcome, Reply};
 pub use snapshot::read::RestoreError;
-pub use transaction::{CheckedTxn, RangeRead};
+pub use transaction::{CheckedTxn, OwnerCheck, RangeRead};

@@ -42,6 +42,8 @@ pub enum Rejection {
     ClientLimit,
     #[error("this request needs feature level {needs}, but the cluster is at {has}")]
     FeatureLevel { needs: u32, has: u32 },
+    #[error("the token {token} is not that of the owner of the item {key:?} in the pool {pool:?}")]
+    NotOwner { pool: String, key: String, token: u64 },
 }
 
 impl Rejection {

@@ -7,10 +7,10 @@ use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_coordinator::PoolCommand;
+use quorate_coordinator::{CoordinatorState, PoolCommand};
 use quorate_format::v1;
 use quorate_kv::{KvCaller, KvCommand, KvOp, KvReply, KvStore, KvTxn, KvTxnReply};
-use quorate_state::{ChangeSet, DigestInput, stored_struct};
+use quorate_state::{ChangeSet, DigestInput, feature, stored_struct, truncated};
 
 use crate::rejection::Rejection;
 use crate::reply::Reply;
@@ -21,6 +21,7 @@ const ROW_OVERHEAD_BYTES: usize = 64;
 const INLINE_READ_BYTES_MAX: u64 = 256 * 1024;
 const INLINE_OPERATIONS_MAX: usize = 1_024;
 const INLINE_ITEMS_MAX: usize = 16;
+const INLINE_OWNERS_MAX: usize = 64;
 
 /// Changes etcd keys and pools together. Its reply is that of an etcd transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,6 +32,17 @@ pub struct CheckedTxn {
     pub writes: Vec<KvOp>,
     /// Changes of pools. If one is rejected, so is the whole transaction.
     pub items: Vec<PoolCommand>,
+    /// The transaction is rejected unless all of these hold before it.
+    pub owners: Vec<OwnerCheck>,
+}
+
+/// Holds while the owner of a pool's item has this token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)] // The names are self-explanatory.
+pub struct OwnerCheck {
+    pub pool: String,
+    pub key: String,
+    pub token: u64,
 }
 
 /// The content of a range of keys, in a form whose size does not depend on the number of rows.
@@ -44,8 +56,23 @@ pub struct RangeRead {
 }
 
 stored_struct! {
-    CheckedTxn <=> v1::CheckedTxn { reads, writes, items }
+    CheckedTxn <=> v1::CheckedTxn { reads, writes, items, owners }
+    OwnerCheck <=> v1::OwnerCheck { pool, key, token }
     RangeRead <=> v1::RangeRead { start, end, bytes, digest }
+}
+
+impl OwnerCheck {
+    fn check(&self, state: &CoordinatorState) -> Result<(), Rejection> {
+        let pool = state.pool(&self.pool);
+        if pool.and_then(|pool| pool.owner_token(pool.work_of(&self.key)?)) == Some(self.token) {
+            return Ok(());
+        }
+        Err(Rejection::NotOwner {
+            pool: truncated(&self.pool),
+            key: truncated(&self.key),
+            token: self.token,
+        })
+    }
 }
 
 impl RangeRead {
@@ -97,6 +124,18 @@ fn reply_without_writes(store: &KvStore, succeeded: bool) -> Reply {
 }
 
 impl CheckedTxn {
+    pub(crate) fn feature_level(&self) -> u32 {
+        let own = if self.owners.is_empty() {
+            feature::CHECKED_TXNS
+        } else {
+            feature::OWNER_CHECKS_AND_VALUES
+        };
+        self.items
+            .iter()
+            .map(PoolCommand::feature_level)
+            .fold(own, u32::max)
+    }
+
     pub(crate) fn grows_state(&self) -> bool {
         self.writes.iter().any(|write| matches!(write, KvOp::Put(_)))
             || self.items.iter().any(PoolCommand::grows_state)
@@ -111,6 +150,7 @@ impl CheckedTxn {
         read_bytes > INLINE_READ_BYTES_MAX
             || self.reads.len() + self.writes.len() > INLINE_OPERATIONS_MAX
             || self.items.len() > INLINE_ITEMS_MAX
+            || self.owners.len() > INLINE_OWNERS_MAX
     }
 
     pub(crate) fn execute(
@@ -120,6 +160,10 @@ impl CheckedTxn {
     ) -> Result<(Reply, Option<Arc<ChangeSet>>), Rejection> {
         if !self.reads.iter().all(|read| read.holds(&state.kv)) {
             return Ok((reply_without_writes(&state.kv, false), None));
+        }
+        // These follow the reads, because a closure that read stale rows may have named the wrong item.
+        for owner in &self.owners {
+            owner.check(&state.coordinator)?;
         }
         // A batch put has no etcd user, which even an empty etcd transaction needs while authentication is on.
         if self.reads.is_empty() && self.writes.is_empty() {

@@ -90,6 +90,9 @@ pub const WORKER_DEADLINES: u32 = 15;
 /// so it is applied at whichever level the old cluster had.
 pub const RESTORE_MARK: u32 = 15;
 
+/// A transaction can require the owner of a pool's item, and set the item's value.
+pub const OWNER_CHECKS_AND_VALUES: u32 = 15;
+
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
 pub const FEATURE_LEVEL_MIN: u32 = 14;
 

@@ -48,6 +48,7 @@ pub enum TableTag {
     PoolSession = 53,
     WorkName = 54,
     NamedWork = 55,
+    PoolItemValue = 56,
     WorkInTransit = 60,
     WorkReview = 61,
     Policy = 62,
@@ -58,7 +59,7 @@ pub enum TableTag {
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 51] = [
+    pub(crate) const ALL: [Self; 52] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -103,6 +104,7 @@ impl TableTag {
         Self::PoolSession,
         Self::WorkName,
         Self::NamedWork,
+        Self::PoolItemValue,
         Self::WorkInTransit,
         Self::WorkReview,
         Self::Policy,

@@ -47,7 +47,7 @@ impl UpdateBatch {
         let (mut items, mut changes) = (Vec::new(), Vec::new());
         for change in update.changes.into_iter().rev() {
             match change {
-                WorkerUpdate::WorkerState => {}
+                WorkerUpdate::WorkerState | WorkerUpdate::Value(_) => {}
                 WorkerUpdate::Assignment(work) => items.push(work),
                 WorkerUpdate::SegmentLocation(..) | WorkerUpdate::NodeRestarted(..) => changes.push(change),
             }
@@ -195,7 +195,7 @@ impl UpdateBatch {
                 WorkerUpdate::NodeRestarted(_, node) => {
                     map.add_node(node);
                 }
-                WorkerUpdate::WorkerState | WorkerUpdate::Assignment(_) => {}
+                WorkerUpdate::WorkerState | WorkerUpdate::Assignment(_) | WorkerUpdate::Value(_) => {}
             }
         }
         // The shard may have been reassigned since the change.
@@ -210,6 +210,6 @@ impl UpdateBatch {
 fn shard_of(change: &WorkerUpdate) -> Option<WorkItemId> {
     match change {
         WorkerUpdate::SegmentLocation(shard, _) | WorkerUpdate::NodeRestarted(shard, _) => Some(*shard),
-        WorkerUpdate::WorkerState | WorkerUpdate::Assignment(_) => None,
+        WorkerUpdate::WorkerState | WorkerUpdate::Assignment(_) | WorkerUpdate::Value(_) => None,
     }
 }

@@ -57,6 +57,7 @@ pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<R
         PoolChange::Put { key, payload, weight } => pool::put(txn, own, key, payload, *weight),
         PoolChange::Delete(key) => pool::delete(txn, own, key),
         PoolChange::SetWeight { key, weight } => pool::set_weight(txn, key, *weight),
+        PoolChange::SetValue { key, value } => pool::set_value(txn, own, key, value),
         PoolChange::Join {
             worker,
             ttl_ms,

@@ -9,7 +9,9 @@ use super::session::{check_text, open};
 use crate::command::OpenSession;
 use crate::object_id::LeaseId;
 use crate::pool::command::RunReport;
-use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOL_WEIGHT_MAX, POOLS, Pool, PoolItem, PoolSession};
+use crate::pool::row::{
+    self, ITEMS, ItemValue, POOL_SESSIONS, POOL_WEIGHT_MAX, POOLS, Pool, PoolItem, PoolSession, VALUES,
+};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::reply::CoordinatorReply as Reply;
 use crate::session::{self, RESTORED_CAPACITY, SESSIONS, Worker};
@@ -60,6 +62,18 @@ pub fn check_pool_item(key: &str, payload: &[u8], weight: u64) -> Result<(), Rej
     Ok(check_range("weight", weight, 0, POOL_WEIGHT_MAX)?)
 }
 
+/// Checks the limits of one item's value, which do not depend on the state.
+pub fn check_item_value(key: &str, value: &[u8]) -> Result<(), Rejection> {
+    check_name("key", key)?;
+    Ok(check_length("value", value.len(), row::ITEM_VALUE_BYTES_MAX)?)
+}
+
+fn check_total_bytes(txn: &Txn<'_>, pool: &Pool, parameter: &str) -> Result<(), Rejection> {
+    let others = row::all(txn).filter(|other| other.id != pool.id);
+    let total = pool.bytes + others.map(|other| other.bytes).sum::<u64>();
+    Ok(check_length(parameter, total as usize, row::TOTAL_BYTES_MAX)?)
+}
+
 pub(super) fn put(
     txn: &mut Txn<'_>,
     pool: &mut Pool,
@@ -80,12 +94,10 @@ pub(super) fn put(
         pool.items as usize,
         row::ITEMS_MAX,
     )?;
-    let others = row::all(txn).filter(|other| other.id != pool.id);
-    let total = pool.bytes + others.map(|other| other.bytes).sum::<u64>();
-    check_length(
+    check_total_bytes(
+        txn,
+        pool,
         "payload exceeds a limit: with it, the content of all pools",
-        total as usize,
-        row::TOTAL_BYTES_MAX,
     )?;
 
     let work = name::find(txn, key).unwrap_or_else(|| name::add(txn, key));
@@ -107,12 +119,39 @@ pub(super) fn set_weight(txn: &mut Txn<'_>, key: &str, weight: u64) -> Result<Re
     Ok(DONE)
 }
 
+pub(super) fn set_value(
+    txn: &mut Txn<'_>,
+    pool: &mut Pool,
+    key: &str,
+    value: &Bytes,
+) -> Result<Reply, Rejection> {
+    check_item_value(key, value)?;
+    let Some(work) = name::find(txn, key).filter(|_| ITEMS.has(txn, key)) else {
+        return Ok(Reply::Work(WorkReply::Stepped { done: false }));
+    };
+    pool.bytes = pool.bytes + value.len() as u64 - row::value(txn, work).len() as u64;
+    // A cleared value keeps its row, so that an owner which was away meanwhile can be told.
+    if !value.is_empty() || VALUES.has(txn, work) {
+        VALUES.put(txn, work, &ItemValue { value: value.clone() });
+    }
+    check_total_bytes(
+        txn,
+        pool,
+        "value exceeds a limit: with it, the content of all pools",
+    )?;
+    Ok(DONE)
+}
+
 pub(super) fn delete(txn: &mut Txn<'_>, pool: &mut Pool, key: &str) -> Result<Reply, Rejection> {
     check_name("key", key)?;
     if let Some((item, work)) = ITEMS.get(txn, key).zip(name::find(txn, key)) {
         pool.items -= 1;
         pool.bytes -= item.bytes();
         ITEMS.delete(txn, key);
+        if let Some(row) = VALUES.get(txn, work) {
+            pool.bytes -= row.value.len() as u64;
+            VALUES.delete(txn, work);
+        }
         work::retire(txn, work);
     }
     Ok(DONE)

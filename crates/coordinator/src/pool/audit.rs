@@ -2,7 +2,7 @@
 
 use quorate_state::{Keyspace, TableTag};
 
-use super::row::{ITEMS, POOL_SESSIONS, POOLS, Pool};
+use super::row::{ITEMS, POOL_SESSIONS, POOLS, Pool, VALUES};
 use crate::object_id::LeaseId;
 use crate::work::policy::POOL_KIND;
 use crate::work::{self, name};
@@ -10,13 +10,14 @@ use crate::work::{self, name};
 pub(crate) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     POOLS.decode(key, value).is_some()
         || ITEMS.decode(key, value).is_some()
+        || VALUES.decode(key, value).is_some()
         || POOL_SESSIONS.decode(key, value).is_some()
         || name::is_valid_row(key, value)
 }
 
-/// Whether a pool's items, work items, names, counts and `sessions` agree. `rows` reads in the pool's scope.
+/// Whether a pool's items, values, work items, names, counts and `sessions` agree. `rows` reads in the pool's scope.
 pub(crate) fn is_consistent(rows: &Keyspace, pool: &Pool, sessions: &[LeaseId]) -> bool {
-    let (mut named, mut items, mut bytes) = (0, 0, 0);
+    let (mut named, mut items, mut values, mut bytes) = (0, 0, 0, 0);
     for (work, state) in work::of_kind(rows, POOL_KIND) {
         let Some(key) = name::of(rows, work).filter(|key| name::find(rows, key) == Some(work)) else {
             return false;
@@ -27,6 +28,9 @@ pub(crate) fn is_consistent(rows: &Keyspace, pool: &Pool, sessions: &[LeaseId]) 
             (None, true) => {}
             _ => return false,
         }
+        if let Some(row) = VALUES.get(rows, work).filter(|_| !state.retired) {
+            (values, bytes) = (values + 1, bytes + row.value.len() as u64);
+        }
     }
     let count = |tag: TableTag| rows.scan(vec![tag as u8], None).count() as u64;
     let is_listed = |id: &LeaseId| {
@@ -36,5 +40,6 @@ pub(crate) fn is_consistent(rows: &Keyspace, pool: &Pool, sessions: &[LeaseId]) 
     };
     [TableTag::Work, TableTag::WorkName, TableTag::NamedWork].map(count) == [named; 3]
         && (count(TableTag::PoolItem), pool.items, pool.bytes) == (items, items, bytes)
+        && count(TableTag::PoolItemValue) == values
         && sessions.iter().all(is_listed)
 }

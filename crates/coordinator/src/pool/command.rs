@@ -21,7 +21,8 @@ pub struct PoolCommand {
 }
 
 impl PoolCommand {
-    pub(crate) fn feature_level(&self) -> u32 {
+    /// The feature level that the command needs.
+    pub fn feature_level(&self) -> u32 {
         match &self.change {
             PoolChange::SetPolicy(settings) if settings.prepared_updates.is_some() => {
                 feature::PREPARED_UPDATES
@@ -32,6 +33,7 @@ impl PoolCommand {
             PoolChange::SetPolicy(_) => feature::LASTING_RUNS,
             PoolChange::Join { stopped: Some(_), .. } => feature::WORKER_DEADLINES,
             PoolChange::SetWeight { .. } => feature::ITEM_WEIGHTS,
+            PoolChange::SetValue { .. } => feature::OWNER_CHECKS_AND_VALUES,
             PoolChange::Work(command) => command.feature_level().max(feature::POOLS),
             _ => feature::POOLS,
         }
@@ -55,6 +57,8 @@ pub enum PoolChange {
     SetPolicy(PolicySettings),
     /// Changes only the weight of an item. The reply is `Stepped`, which is done if the item exists.
     SetWeight { key: String, weight: u64 },
+    /// Changes only the value of an item, if that exists. An empty value is the same as none.
+    SetValue { key: String, value: Bytes },
     /// Opens the session of a worker, whose kind is ignored.
     Join {
         worker: Worker,
@@ -96,6 +100,7 @@ stored_enum! {
         Delete(key) <=> Delete(key);
         SetPolicy(settings) <=> SetPolicy(settings);
         SetWeight { key, weight } <=> SetWeight(v1::SetPoolItemWeight { key, weight });
+        SetValue { key, value } <=> SetValue(v1::SetPoolItemValue { key, value });
         Join { worker, ttl_ms, stopped } <=> Join(v1::JoinPool { worker, ttl_ms, stopped_session_id: stopped });
         Report { session, epoch, reports } <=> Report(v1::ReportRuns { session_id: session, epoch, reports });
         Work(command) <=> Work(v1::WorkCommand { command });

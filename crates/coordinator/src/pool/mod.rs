@@ -6,6 +6,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod command;
+pub(crate) mod owner;
 pub(crate) mod row;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -6,13 +6,16 @@ use quorate_state::{Rows, Scope, Table, TableTag, stored_row};
 
 use crate::object_id::LeaseId;
 use crate::txn::Txn;
+use crate::work::item::WorkItemId;
 use crate::work::{drains, faults, policy};
 
 /// The limit on the number of pools.
 pub const POOLS_MAX: usize = 256;
 pub(crate) const ITEMS_MAX: usize = 100_000;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
-/// The limit on the size of the items of all pools, each with its key, its payload and an overhead.
+/// The limit on the size of an item's value.
+pub const ITEM_VALUE_BYTES_MAX: usize = 1 << 10;
+/// The limit on the size of the items of all pools, each with its key, its payload, its value and an overhead.
 pub const TOTAL_BYTES_MAX: usize = 256 << 20;
 /// The highest weight of a pool's item, and the highest capacity of its worker.
 pub const POOL_WEIGHT_MAX: u64 = 1_000_000;
@@ -21,6 +24,8 @@ const ITEM_OVERHEAD_BYTES: usize = 512;
 
 pub(crate) const POOLS: Table<String, Pool> = Table::new(TableTag::Pool);
 pub(crate) const ITEMS: Table<String, PoolItem> = Table::new(TableTag::PoolItem);
+/// Apart from the items, so that a new value does not copy a large payload.
+pub(crate) const VALUES: Table<WorkItemId, ItemValue> = Table::new(TableTag::PoolItemValue);
 pub(crate) const POOL_SESSIONS: Table<LeaseId, PoolSession> = Table::new(TableTag::PoolSession);
 
 #[derive(Debug, Clone)]
@@ -46,6 +51,10 @@ impl PoolItem {
     }
 }
 
+pub(crate) struct ItemValue {
+    pub(crate) value: Bytes,
+}
+
 /// Names the pool of a live session.
 pub(crate) struct PoolSession {
     pub(crate) id: LeaseId,
@@ -59,12 +68,20 @@ stored_row! {
     PoolItem <=> v1::PoolItemRow { payload }
     key String = key => [key];
 
+    ItemValue <=> v1::PoolItemValueRow { value }
+    key WorkItemId = _ => [];
+
     PoolSession <=> v1::PoolNameRow { ; name: pool }
     key LeaseId = id => [id];
 }
 
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Pool> + use<'_, R> {
     POOLS.scan(rows, POOLS.table_prefix(), None).map(|(_, pool)| pool)
+}
+
+/// The value of an item; empty if it has none.
+pub(crate) fn value(rows: &impl Rows, work: WorkItemId) -> Bytes {
+    VALUES.get(rows, work).map(|row| row.value).unwrap_or_default()
 }
 
 pub(crate) fn of_session(rows: &impl Rows, session: LeaseId) -> Option<Pool> {

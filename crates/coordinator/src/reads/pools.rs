@@ -2,9 +2,11 @@
 
 use std::ops::Deref;
 
+use bytes::Bytes;
 use quorate_state::{Change, Page, PageRequest, Scope};
 
 use crate::object_id::{LeaseId, WorkerId};
+use crate::pool::owner;
 use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOLS, Pool, PoolItem};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::session::Session;
@@ -95,6 +97,11 @@ impl PoolView {
         &self.pool.name
     }
 
+    /// The pool's id. A pool that is deleted and created again has another.
+    pub fn id(&self) -> u64 {
+        self.pool.id
+    }
+
     /// Counts the items and workers, without reading the items that are in order.
     pub fn summary(&self) -> PoolSummary {
         let set_aside = work::row::set_aside(&self.metadata.rows).count() as u64;
@@ -119,9 +126,40 @@ impl PoolView {
         ITEMS.get(&self.metadata.rows, key)
     }
 
-    /// Lists the items whose keys start with `prefix`.
+    /// The value of an item; empty if it has none.
+    pub fn item_value(&self, work: WorkItemId) -> Bytes {
+        row::value(&self.metadata.rows, work)
+    }
+
+    /// Whether an item has a value, or had one that was cleared.
+    pub fn has_had_value(&self, work: WorkItemId) -> bool {
+        row::VALUES.has(&self.metadata.rows, work)
+    }
+
+    /// The token of an item's owner. Unlike [`CoordinatorState::token`], it is `None` for a holder that must stop
+    /// because its item was deleted, has a new payload or was taken away.
+    pub fn owner_token(&self, work: WorkItemId) -> Option<u64> {
+        owner::of(&self.metadata.rows, work).map(|(_, token)| token)
+    }
+
+    /// The items whose keys start with `prefix` and are greater than `after`, in key order. A deleted item is among
+    /// them, without its payload, until its holder has stopped.
+    pub fn items(&self, prefix: &str, after: Option<&str>) -> impl Iterator<Item = PoolItem> + use<'_> {
+        name::scan(&self.metadata.rows, prefix, after).map(|key| {
+            self.item(&key).unwrap_or(PoolItem {
+                key,
+                payload: Bytes::new(),
+            })
+        })
+    }
+
+    /// Lists a page of [`Self::items`].
     pub fn list_items(&self, prefix: &str, page: &PageRequest) -> Result<Page<PoolItem>, Rejection> {
-        page.read(ITEMS, &self.metadata.rows, ITEMS.key(prefix), |item| item)
+        // A token holds a key of `ITEMS`, so that it also works at a replica of the last release.
+        let after = page.after(&ITEMS.key(prefix))?;
+        let after = after.as_ref().map(|key| String::from_utf8_lossy(&key[1..]));
+        let items = self.items(prefix, after.as_deref());
+        page.collect(items.map(|item| (ITEMS.key(&item.key), item)))
     }
 
     /// The items that a session has reported as ready, each with its token.

@@ -8,6 +8,7 @@
 use quorate_state::{Change, FixedKey, Row, Scope, TableTag};
 
 use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
+use crate::pool::owner;
 use crate::state::CoordinatorState;
 use crate::vector::query::{handoff, load};
 use crate::work;
@@ -26,6 +27,8 @@ pub enum WorkerUpdate {
     SegmentLocation(WorkItemId, SegmentId),
     /// In a shard that the worker leads, a node that serves segments has restarted. Its address may be new.
     NodeRestarted(WorkItemId, WorkerId),
+    /// A pool's item that the worker owns has a new value.
+    Value(WorkItemId),
 }
 
 impl CoordinatorState {
@@ -43,8 +46,12 @@ impl CoordinatorState {
         match TableTag::of(&change.key)? {
             // Worker ids are unique across pools, and the arms below read nothing else for a pool's rows.
             TableTag::Scoped => {
+                let (scope, key) = Scope::split(&change.key)?;
+                if key.first() == Some(&(TableTag::PoolItemValue as u8)) {
+                    return self.notify_of_value(scope, WorkItemId::read(&key[1..])?.0, updates);
+                }
                 let mut unscoped = change.clone();
-                unscoped.key = Scope::split(&change.key)?.1.into();
+                unscoped.key = key.into();
                 self.collect_updates(&unscoped, updates);
             }
             TableTag::Assignment => {
@@ -134,6 +141,19 @@ impl CoordinatorState {
             }
             _ => {}
         }
+        Some(())
+    }
+
+    fn notify_of_value(
+        &self,
+        pool: Scope,
+        work: WorkItemId,
+        updates: &mut Vec<(WorkerId, WorkerUpdate)>,
+    ) -> Option<()> {
+        let mut rows = self.metadata.rows.clone();
+        rows.read_in(pool);
+        let (owner, _) = owner::of(&rows, work)?;
+        updates.push((owner, WorkerUpdate::Value(work)));
         Some(())
     }
 

@@ -2,7 +2,7 @@
 //! waits for its earlier owner.
 
 use quorate_format::v1;
-use quorate_state::{Rows, Scope, Table, TableTag, stored_row};
+use quorate_state::{Key, Rows, Scope, Table, TableTag, stored_row};
 
 use super::item::WorkItemId;
 use crate::object_id::CollectionId;
@@ -30,6 +30,17 @@ pub(crate) fn find(rows: &impl Rows, name: &str) -> Option<WorkItemId> {
 
 pub(crate) fn of(rows: &impl Rows, work: WorkItemId) -> Option<String> {
     Some(NAMES.get(rows, work.collection())?.name)
+}
+
+/// The keys that start with `prefix` and are greater than `after`, in order.
+pub(crate) fn scan<'a, R: Rows>(
+    rows: &'a R,
+    prefix: &str,
+    after: Option<&str>,
+) -> impl Iterator<Item = String> + use<'a, R> {
+    let after = after.map(|after| BY_NAME.key(after));
+    rows.scan(BY_NAME.key(prefix), after.as_deref())
+        .map(|(key, _)| <String as Key>::read(&key[1..]).expect("a stored row decodes"))
 }
 
 /// Allocates the id of a new work item.

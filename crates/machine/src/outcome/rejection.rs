@@ -72,6 +72,7 @@ rejections! {
         ClientResultsLimit {} = ClientAnswersLimit
         ClientLimit {}
         FeatureLevel { needs: number, has: bound }
+        NotOwner { pool: scope, key: name, token: number }
     }
     [Kv] KvRejection {
         Compacted { floor: bound } = KvCompacted // `floor` is the compact revision.

@@ -169,6 +169,7 @@ fn rejections() -> Vec<Rejection> {
         Rejection::SequenceTooOld { sequence: 1, floor: 2 };
         Rejection::ClientResultsLimit;
         Rejection::ClientLimit;
+        Rejection::NotOwner { pool: collection(), key: name(), token: 3 };
         Rejection::FeatureLevel { needs: 2, has: 1 };
         KvRejection::Compacted { floor: 7 };
         KvRejection::FutureRevision { revision: 7 };

@@ -192,6 +192,7 @@ fn checked_txns() -> Vec<LogStep> {
                 ..KvPut::default()
             })],
             items: vec![item.in_pool("checked")],
+            owners: Vec::new(),
         })
     };
     let alarm = |active| {

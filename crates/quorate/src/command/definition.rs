@@ -100,6 +100,8 @@ pub enum NotExecuted {
     AlreadyExists,
     /// The request or its key is invalid, or the handler's reads or writes exceed a limit.
     Invalid,
+    /// The token that the handler gave to [`Transaction::require_owner`](crate::Transaction::require_owner) is not the owner's.
+    NotOwner,
 }
 
 impl<E> From<StoreError> for CommandError<E> {
@@ -113,6 +115,7 @@ impl<E> From<StoreError> for CommandError<E> {
             StoreError::Exists { .. } => NotExecuted::AlreadyExists,
             StoreError::Invalid(_) => NotExecuted::Invalid,
             StoreError::UnknownField { .. } => NotExecuted::Unsupported,
+            StoreError::NotOwner { .. } => NotExecuted::NotOwner,
             _ => NotExecuted::Failed,
         };
         Self::NotExecuted(cause, error.to_string())

@@ -98,6 +98,8 @@ impl Failure {
             NotExecuted::Failed => Code::Internal,
             NotExecuted::AlreadyExists => Code::Aborted,
             NotExecuted::Invalid => Code::InvalidArgument,
+            // `FailedPrecondition` also means that the replica is not the leader.
+            NotExecuted::NotOwner => Code::NotFound,
         };
         // The text can quote a key, and must fit into a header.
         Status::new(code, format!("{why:.1024}"))
@@ -116,6 +118,7 @@ impl Failure {
             (Code::AlreadyExists, _) => NotExecuted::KeyReused,
             (Code::Aborted, _) => NotExecuted::AlreadyExists,
             (Code::InvalidArgument, _) => NotExecuted::Invalid,
+            (Code::NotFound, _) => NotExecuted::NotOwner,
             _ => NotExecuted::Failed,
         };
         Self::NotExecuted(cause, why)

@@ -1,10 +1,12 @@
 //! Why a read or a write of the program's tables failed.
 
+use std::fmt;
 use std::time::Duration;
 
 use quorate_kv::{KvAlarmKind, KvRejection};
 use quorate_machine::Rejection;
 use quorate_replica::Unavailable;
+use quorate_state::truncated;
 use quorate_types::limits::COMMAND_BYTES_MAX;
 use tonic::Status;
 
@@ -77,6 +79,17 @@ pub enum StoreError {
         "the leader is too busy to finish the transaction before its deadline, and wrote nothing; try again later"
     )]
     Overloaded,
+    /// The token that was given to [`Transaction::require_owner`](crate::Transaction::require_owner) is not the owner's.
+    #[error("the token {token} is not that of the owner of the item {key:?} in the pool {pool:?}")]
+    #[non_exhaustive]
+    NotOwner {
+        /// The pool's name.
+        pool: String,
+        /// The item's key.
+        key: String,
+        /// The token that was refused.
+        token: u64,
+    },
 }
 
 impl StoreError {
@@ -102,6 +115,11 @@ impl StoreError {
         ))
     }
 
+    pub(crate) fn invalid_item(pool: &str, key: &str, why: impl fmt::Display) -> Self {
+        let (pool, key) = (truncated(pool), truncated(key));
+        Self::Invalid(format!("the item {key:?} of the pool {pool:?} is invalid: {why}"))
+    }
+
     pub(crate) fn rejected(why: Rejection) -> Self {
         match why {
             Rejection::Kv(KvRejection::Alarm {
@@ -110,6 +128,7 @@ impl StoreError {
             Rejection::Kv(KvRejection::Alarm { .. }) | Rejection::FeatureLevel { .. } => {
                 Self::Unavailable(why.to_string())
             }
+            Rejection::NotOwner { pool, key, token } => Self::NotOwner { pool, key, token },
             _ => Self::Invalid(why.to_string()),
         }
     }
@@ -128,7 +147,7 @@ impl From<StoreError> for Status {
             StoreError::Conflict => Self::aborted(message),
             StoreError::Exists { .. } => Self::already_exists(message),
             StoreError::Full(_) | StoreError::Overloaded => Self::resource_exhausted(message),
-            StoreError::OverBudget { .. } | StoreError::UnknownField { .. } => {
+            StoreError::OverBudget { .. } | StoreError::UnknownField { .. } | StoreError::NotOwner { .. } => {
                 Self::failed_precondition(message)
             }
             StoreError::Invalid(_) => Self::invalid_argument(message),

@@ -37,6 +37,7 @@ impl Proposal {
         let Changes {
             mut writes,
             items,
+            owners,
             response,
             error,
             ..
@@ -54,6 +55,7 @@ impl Proposal {
             reads: reads.iter().map(|keys| range_read(before, keys)).collect(),
             writes: ops.collect(),
             items,
+            owners,
         }));
         Ok(Self {
             bytes: command.encode(0, None).len(),
@@ -120,6 +122,11 @@ fn growth(before: &PendingState, changes: &Changes) -> Growth {
         PoolChange::Put { key, payload, .. } => {
             let stored = before.snapshot.pool(&item.pool).and_then(|pool| pool.item(key));
             stored.is_none_or(|stored| stored.payload.len() < payload.len())
+        }
+        PoolChange::SetValue { key, value } => {
+            let pool = before.snapshot.pool(&item.pool);
+            let stored = pool.and_then(|pool| Some(pool.item_value(pool.work_of(key)?)));
+            stored.unwrap_or_default().len() < value.len()
         }
         _ => false,
     };
@@ -250,12 +257,14 @@ mod tests {
 
     #[test]
     fn a_transaction_stops_growing_at_its_limit_and_fails_even_if_the_closure_goes_on() {
-        let steps: [fn(&mut Transaction<'_>, &str); 5] = [
+        let steps: [fn(&mut Transaction<'_>, &str); 7] = [
             |tx, key| _ = tx.get(ROWS, key),
             |tx, key| _ = tx.prefix(ROWS, key).count(),
             |tx, key| tx.put(ROWS, key, &1),
             |tx, key| tx.delete(ROWS, key),
             |tx, key| tx.delete_item("pool", key),
+            |tx, key| tx.set_item_value("pool", key, b"v"),
+            |tx, key| tx.require_owner("pool", key, 1),
         ];
         let (_, before) = start();
         for step in steps {
@@ -264,7 +273,13 @@ mod tests {
             assert_eq!(tx.check_size(), Ok(()));
             ["x", "y", "z"].into_iter().for_each(|key| step(&mut tx, key));
             assert!(tx.range(ROWS, ..).map(|row| row.is_err()).eq([true]));
-            let recorded = tx.reads.borrow().len() + tx.changes.writes.len() + tx.changes.items.len();
+            let Changes {
+                writes,
+                items,
+                owners,
+                ..
+            } = &tx.changes;
+            let recorded = tx.reads.borrow().len() + writes.len() + items.len() + owners.len();
             assert_eq!(recorded, OPERATIONS_MAX + 1);
             assert!(matches!(Proposal::new(tx), Err(StoreError::Invalid(_))));
         }

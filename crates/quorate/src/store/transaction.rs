@@ -8,7 +8,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_coordinator::{PoolChange, PoolCommand};
+use quorate_coordinator::{PoolChange, PoolCommand, check_item_value, check_pool_item};
+use quorate_machine::OwnerCheck;
 use quorate_state::Row;
 
 use super::data_version::DATA_VERSION;
@@ -41,6 +42,7 @@ pub struct Transaction<'a> {
 pub(super) struct Changes {
     pub(super) writes: Writes,
     pub(super) items: Vec<PoolCommand>,
+    pub(super) owners: Vec<OwnerCheck>,
     /// A call's stored response. It is apart from `writes`, because the quota treats it differently.
     pub(super) response: Option<(Vec<u8>, Option<Arc<Row>>)>,
     replaced: ReplacedRows,
@@ -80,10 +82,15 @@ impl<'a> Transaction<'a> {
         let Changes {
             writes,
             items,
+            owners,
             response,
             ..
         } = &self.changes;
-        self.reads.borrow().len() + writes.len() + items.len() + usize::from(response.is_some())
+        self.reads.borrow().len()
+            + writes.len()
+            + items.len()
+            + owners.len()
+            + usize::from(response.is_some())
             > OPERATIONS_MAX
     }
 
@@ -256,13 +263,63 @@ impl<'a> Transaction<'a> {
     ///
     /// Below feature level 13, a transaction that changes a pool fails with [`StoreError::Unavailable`].
     pub fn put_item(&mut self, pool: &str, key: &str, payload: &[u8], weight: u64) {
+        if let Err(why) = check_pool_item(key, payload, weight) {
+            self.changes.error = Some(StoreError::invalid_item(pool, key, why));
+            return;
+        }
         let (key, payload) = (key.to_owned(), Bytes::copy_from_slice(payload));
         self.change_pool(PoolChange::Put { key, payload, weight }.in_pool(pool));
     }
 
     /// Deletes an item of a pool, if it exists. Like [`Self::put_item`], it needs feature level 13.
+    ///
+    /// The item is still listed, as deleted and stopping, until its handler has ended or its worker's session is over.
+    /// If it is put again meanwhile, its new owner starts only after that.
     pub fn delete_item(&mut self, pool: &str, key: &str) {
+        if let Err(why) = check_pool_item(key, &[], 0) {
+            self.changes.error = Some(StoreError::invalid_item(pool, key, why));
+            return;
+        }
         self.change_pool(PoolChange::Delete(key.to_owned()).in_pool(pool));
+    }
+
+    /// Sets the value of an item, if that exists. Its owner is told, and so is every later owner. Nothing restarts.
+    ///
+    /// A value has at most 1,024 bytes, and is empty at first. It outlasts a new payload, but not the item's deletion.
+    /// Below feature level 15, the transaction fails with [`StoreError::Unavailable`].
+    pub fn set_item_value(&mut self, pool: &str, key: &str, value: &[u8]) {
+        if let Err(why) = check_item_value(key, value) {
+            self.changes.error = Some(StoreError::invalid_item(pool, key, why));
+            return;
+        }
+        let (key, value) = (key.to_owned(), Bytes::copy_from_slice(value));
+        self.change_pool(PoolChange::SetValue { key, value }.in_pool(pool));
+    }
+
+    /// Commits the transaction only if the owner of an item has this token. Otherwise nothing is written, and the
+    /// transaction fails with [`StoreError::NotOwner`], which a caller sees as `FAILED_PRECONDITION`.
+    ///
+    /// The check is part of the commit, and sees the item as it is before this transaction. An owner that is stopping
+    /// for a move or a drain passes it. One whose session has ended does not, nor one that must stop because its item
+    /// was deleted, has a new payload, or missed its deadline. A deleted item's token never passes again.
+    ///
+    /// Below feature level 15, the transaction fails with [`StoreError::Unavailable`].
+    ///
+    /// ```no_run
+    /// const CHECKPOINTS: quorate::Table<u64> = quorate::Table::new("checkpoints");
+    /// # async fn example(leader: quorate::LeaderGuard, key: &str, token: u64) -> Result<(), quorate::StoreError> {
+    /// leader.transact(|tx| {
+    ///     tx.require_owner("tables", key, token);
+    ///     tx.put(CHECKPOINTS, key, &42);
+    ///     Ok(())
+    /// }).await
+    /// # }
+    /// ```
+    pub fn require_owner(&mut self, pool: &str, key: &str, token: u64) {
+        if !self.is_too_large() {
+            let (pool, key) = (pool.to_owned(), key.to_owned());
+            self.changes.owners.push(OwnerCheck { pool, key, token });
+        }
     }
 
     fn change_pool(&mut self, command: PoolCommand) {

@@ -157,7 +157,7 @@ async fn no_result_reveals_a_write_that_fails_to_commit() {
     let (doomed, read, error, panic, write, unrelated, too_large) = tokio::join!(
         leader.transact(|tx| {
             tx.put(NUMBERS, "doomed", &1);
-            tx.put_item("pool", "", b"", 1);
+            tx.put_item("", "key", b"", 1);
             Ok(())
         }),
         leader.transact(|tx| Ok(sees_it(tx))),

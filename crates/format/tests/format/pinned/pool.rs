@@ -45,6 +45,13 @@ fn commands() {
             }),
             "0a017052050a016b1003",
         ),
+        (
+            Change::SetValue(SetPoolItemValue {
+                key: "k".into(),
+                value: "v".into(),
+            }),
+            "0a01706a060a016b120176",
+        ),
         (Change::Join(join), "0a017022040a001002"),
         (Change::Join(restart), "0a017022021803"),
         (Change::Report(report), "0a01702a0a080110021a0408031200"),
@@ -78,12 +85,26 @@ fn checked_txn() {
         }],
         writes: vec![KvOp::default()],
         items: vec![PoolCommand::default()],
+        owners: Vec::new(),
     };
     let entry = Entry {
         command: Some(entry::Command::CheckedTxn(txn)),
         ..Entry::default()
     };
     assert_bytes(&entry, "f203110a0b0a0161120162180322016412001a00");
+}
+
+#[test]
+fn owner_check() {
+    let txn = CheckedTxn {
+        owners: vec![OwnerCheck {
+            pool: "p".into(),
+            key: "k".into(),
+            token: 3,
+        }],
+        ..CheckedTxn::default()
+    };
+    assert_bytes(&txn, "22080a017012016b1803");
 }
 
 #[test]
@@ -97,6 +118,7 @@ fn rows() {
         "080110021803",
     );
     assert_bytes(&PoolItemRow { payload: "v".into() }, "0a0176");
+    assert_bytes(&PoolItemValueRow { value: "v".into() }, "0a0176");
     assert_bytes(&PoolNameRow { name: "k".into() }, "0a016b");
     assert_bytes(
         &AssignmentRow {
