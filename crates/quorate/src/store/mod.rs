@@ -3,6 +3,7 @@
 pub(crate) mod data_version;
 pub(crate) mod error;
 pub(crate) mod handle;
+pub(crate) mod item_watch;
 pub(crate) mod json;
 pub(crate) mod peers;
 pub(crate) mod pending;
