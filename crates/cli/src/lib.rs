@@ -35,6 +35,7 @@ mod sessions;
 mod snapshot;
 mod status;
 mod table;
+mod table_rows;
 mod usage;
 mod vector;
 mod write_result;
@@ -99,7 +100,7 @@ enum Command {
     Leader(leader::Arguments),
     /// List, promote, remove and replace members
     Member(member::Arguments),
-    /// Show the tables and the data version of a program that embeds Quorate
+    /// Show the tables, their rows and the data version of a program that embeds Quorate
     Table(table::Arguments),
     /// Show or transfer the active host of each active/standby service (see `run`)
     Role(role::Arguments),

@@ -1,4 +1,4 @@
-//! `quorate table`: lists the tables of a program that embeds Quorate.
+//! `quorate table`: the tables of a program that embeds Quorate, and their rows.
 
 use quorate_client::{Client, v1};
 
@@ -7,6 +7,7 @@ use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Table, left, right};
 use crate::output::{Output, print_note};
+use crate::table_rows;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -21,6 +22,9 @@ enum Command {
     /// Show the data version, and the rows and bytes of each table that has rows
     #[command(after_help = "Example: quorate table list --output json")]
     List,
+    /// Print a table's rows by key, or one row
+    #[command(after_help = "Example: quorate table get jobs --prefix tenant-1/")]
+    Get(table_rows::Arguments),
 }
 
 json_view! {
@@ -39,19 +43,23 @@ json_view! {
 }
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let Command::List = arguments.command;
-    let run = async |client: &Client, output: &Output| {
-        let listing = client.cluster().tables().await?;
-        if listing.total > listing.tables.len() as u64 {
-            print_note(&format!(
-                "showing {} of {} tables",
-                listing.tables.len(),
-                listing.total
-            ));
-        }
-        output.print(&ListingView::of(&listing), || show(&listing))
+    let run = async |client: &Client, output: &Output| match &arguments.command {
+        Command::List => list(client, output).await,
+        Command::Get(arguments) => table_rows::run(arguments, client, output).await,
     };
     arguments.connection.run(run).await
+}
+
+async fn list(client: &Client, output: &Output) -> Result<(), Failure> {
+    let listing = client.cluster().tables().await?;
+    if listing.total > listing.tables.len() as u64 {
+        print_note(&format!(
+            "showing {} of {} tables",
+            listing.tables.len(),
+            listing.total
+        ));
+    }
+    output.print(&ListingView::of(&listing), || show(&listing))
 }
 
 fn show(listing: &v1::ListTablesResponse) -> String {

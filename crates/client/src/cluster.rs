@@ -172,6 +172,16 @@ impl Cluster {
             .await
     }
 
+    /// Returns one page of the rows of such a table, by key. Needs the root role.
+    pub async fn table_rows(
+        &self,
+        request: v1::ListTableRowsRequest,
+    ) -> Result<v1::ListTableRowsResponse, Error> {
+        self.handle
+            .call_leader("/quorate.v1.Tables/ListTableRows", request)
+            .await
+    }
+
     /// Waits for a leader newer than `old_leader`, or for any leader if `accept_any` is set.
     async fn next_leader(
         &self,

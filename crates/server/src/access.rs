@@ -67,7 +67,7 @@ const CLASSES: &[(&str, &str, &str)] = &[
     ("quorate.v1.Members", "", "Change"),
     ("quorate.v1.PendingMembers", "", "Add List"),
     ("quorate.v1.Snapshots", "", "Save"),
-    ("quorate.v1.Tables", "", "ListTables"),
+    ("quorate.v1.Tables", "", "ListTables ListTableRows"),
 
     // The rest of the etcd API.
     ("etcdserverpb.KV", "", "Range RangeStream Put DeleteRange Txn Compact"),

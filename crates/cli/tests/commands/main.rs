@@ -28,6 +28,7 @@ mod sick_workers;
 mod signals;
 mod snapshot;
 mod status;
+mod table;
 mod test_cluster;
 mod tls;
 mod watch;

@@ -17,6 +17,7 @@ mod proto;
 pub(crate) mod read;
 pub(crate) mod role;
 pub(crate) mod session;
+pub(crate) mod table_rows;
 pub(crate) mod vector;
 pub(crate) mod watch;
 pub(crate) mod worker;

@@ -117,7 +117,7 @@ const RULES: &[(Rule, &[(&str, &str)])] = &[
             ("Members", "Change"),
             ("PendingMembers", "Add List"),
             ("Snapshots", "Save"),
-            ("Tables", "ListTables"),
+            ("Tables", "ListTables ListTableRows"),
         ],
     ),
 ];

@@ -6,8 +6,9 @@ use tonic::{Request, Response};
 
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
-use crate::deadline;
+use crate::convert::table_rows;
 use crate::limits::TABLES_LISTED_MAX;
+use crate::{deadline, status};
 
 pub(super) struct Tables {
     context: ServiceContext,
@@ -37,5 +38,17 @@ impl v1::tables_server::Tables for Tables {
         Ok(Response::new(
             quorate_server::tables::measure(&image, TABLES_LISTED_MAX).await,
         ))
+    }
+
+    async fn list_table_rows(
+        &self,
+        request: Request<v1::ListTableRowsRequest>,
+    ) -> RpcResult<v1::ListTableRowsResponse> {
+        let deadline = deadline::for_call(request.metadata());
+        // Rows are etcd keys, so a mere login would get around etcd's permissions.
+        self.context.require_root(request.metadata(), deadline).await?;
+        table_rows::check(request.get_ref()).map_err(status::malformed)?;
+        let image = self.context.image(deadline).await?;
+        Ok(Response::new(table_rows::page(&image, request.get_ref())))
     }
 }

@@ -1,6 +1,7 @@
-//! The sizes of the tables, as the CLI and the console get them.
+//! The sizes and rows of the tables, as the CLI and the console get them.
 
 use quorate::{Table, TestCoordinator};
+use quorate_client::v1;
 use serde_json::{Value, json};
 
 use crate::callers::enable_auth;
@@ -70,5 +71,30 @@ async fn the_console_shows_no_contents_and_hides_names_if_login_is_required() {
         );
         assert!(!document.to_string().contains("private"));
         assert_eq!(document.to_string().contains("classified"), !is_login_required);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_of_rows_is_bounded_and_stays_within_its_prefix() {
+    let coordinator = TestCoordinator::start(|builder| builder).await.unwrap();
+    let mut keys = Vec::from_iter((0..1_001).map(|number| format!("/tables/t/b{number:04}")));
+    keys.extend(["/tables/t/a", "/tables/t/c", "/tables/u/b"].map(str::to_owned));
+    put_all(&coordinator, &keys).await;
+    for (after, rows, want) in [
+        (None, 0, (1_000, true)),
+        (None, u32::MAX, (1_000, true)),
+        (Some(""), 2, (2, true)),
+        (Some("b0999"), 1, (1, false)),
+        (Some("b1000"), 0, (0, false)),
+    ] {
+        let request = v1::ListTableRowsRequest {
+            table: "t".to_owned(),
+            prefix: "b".into(),
+            after: after.map(Vec::from),
+            rows,
+        };
+        let page = coordinator.client().cluster().table_rows(request).await.unwrap();
+        assert_eq!((page.rows.len(), page.more), want, "{after:?} {rows}");
+        assert!(page.rows.iter().all(|row| row.key.starts_with(b"b")));
     }
 }

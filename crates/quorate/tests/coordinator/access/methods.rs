@@ -64,7 +64,7 @@ const METHODS: &[(User, Port, &str, &str)] = &[
     (Root, Operators, "quorate.v1.Members", "Change"),
     (Root, Operators, "quorate.v1.PendingMembers", "Add List"),
     (Root, Operators, "quorate.v1.Snapshots", "Save"),
-    (Root, Operators, "quorate.v1.Tables", "ListTables"),
+    (Root, Operators, "quorate.v1.Tables", "ListTables ListTableRows"),
 
     // These two leave out the pools that the user may not see.
     (NoRole, Operators, "quorate.v1.Pools", "ListPools"),

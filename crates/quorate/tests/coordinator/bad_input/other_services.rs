@@ -1,5 +1,5 @@
 //! Bad input for the services that involve no collection and no worker: `Clients`, `Ids`, `Timestamps`,
-//! `Watch`, `Writes`, `Cluster`, `Members` and `Roles`.
+//! `Watch`, `Writes`, `Cluster`, `Members`, `Tables` and `Roles`.
 //! A case is `"label" Request { fields } => code, invalid field or reason, part of the message`.
 
 use quorate_api::v1;
@@ -94,6 +94,8 @@ fn membership_and_roles(fixture: &Fixture) -> Vec<Case> {
             => InvalidArgument, "INVALID_PARAMETER", "ttl_ms must be from 1000 to 30000";
         "a long name" WaitRoleRequest { role: long() }
             => InvalidArgument, "role", TOO_LONG;
+        "no table" ListTableRowsRequest {} => InvalidArgument, "table", "a name without a slash";
+        "a slash" ListTableRowsRequest { table: "a/b".to_owned() } => InvalidArgument, "table", "a name without a slash";
         "a long name" ListRolesRequest { role: Some(long()) }
             => InvalidArgument, "role", TOO_LONG;
         "a long name" TransferRoleRequest { to: long() }
