@@ -22,6 +22,7 @@ type Config struct {
 	User, Password, PasswordFile string
 	// RequestIDs gives each unary call to your own services a request id, so that it is resent even if its outcome is
 	// unknown. A handler that has committed does not run again, but what it does outside Quorate must be safe to repeat.
+	// A handler that uses Call::transact_resumable does run again, to finish the steps after its commit.
 	RequestIDs bool
 	// DialOptions apply to the connection to each replica.
 	DialOptions []grpc.DialOption

@@ -41,7 +41,8 @@ impl LeaderGuard {
     /// keep changing what the closure reads for ten seconds. If the future is dropped, the transaction may still commit.
     ///
     /// With the guard of a [`Call`](crate::Call) that has a request id, a transaction that writes also marks that call. A
-    /// resend then fails with `ALREADY_EXISTS` instead of running the handler again, unless a response is stored.
+    /// resend then fails with `ALREADY_EXISTS` instead of running the handler again, unless a response is stored
+    /// or the call is [resumable](crate::Call::transact_resumable).
     ///
     /// ```no_run
     /// const COUNTERS: quorate::Table<u64> = quorate::Table::new("counters");

@@ -29,6 +29,8 @@ pub fn any<T>() -> T {
 
 pub const QUEUE: Table<Job> = Table::new("queue");
 
+pub async fn wait_until_flushed(barrier: u64) {}
+
 // The partition controller.
 
 pub const TOPICS: Table<Topic> = Table::new("topics");

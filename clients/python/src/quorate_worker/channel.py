@@ -25,7 +25,8 @@ class LeaderChannel(grpc.aio.Channel):
     When the leader changes, the calls in flight fail with UNAVAILABLE and an unknown outcome.
 
     With `request_ids`, unary calls to your own services are resent even then. A handler that has committed does not
-    run again, but what it does outside Quorate must be safe to repeat.
+    run again, but what it does outside Quorate must be safe to repeat. A handler that uses
+    `Call::transact_resumable` does run again, to finish the steps after its commit.
     """
 
     def __init__(

@@ -60,7 +60,8 @@ impl LeaderChannel {
     /// a timeout of at most a minute.
     ///
     /// A handler does not run again once it has committed. The caller gets the response of `quorate::Call::transact`,
-    /// or else `ALREADY_EXISTS`. What a handler does outside its transactions may happen twice.
+    /// or else `ALREADY_EXISTS`. What a handler does outside its transactions may happen twice. The exception is
+    /// a handler that uses `quorate::Call::transact_resumable`: it runs again, to finish the steps after its commit.
     #[must_use]
     pub fn with_request_ids(mut self) -> Self {
         self.free_slots.get_or_insert_default();

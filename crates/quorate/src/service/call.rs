@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::responses::Slot;
+use super::responses::{Slot, response_lost};
 use crate::leader_guard::LeaderGuard;
 use crate::leader_transact::CallOptions;
 use crate::store::error::StoreError;
@@ -31,6 +31,8 @@ pub struct Call {
 
 pub(super) struct CallState {
     pub(super) slot: Option<Arc<Slot>>,
+    /// What the resumable transaction of an earlier attempt has returned.
+    stored_value: Option<Vec<u8>>,
     pub(super) may_have_committed: AtomicBool,
 }
 
@@ -52,27 +54,85 @@ impl Call {
     ///
     /// If the call has a request id, the same transaction stores the response. A resent call then gets it from
     /// any later leader, and the handler does not run again. An error is not stored. A call commits once.
+    /// Code after this call may therefore never run. If it must, use [`Self::transact_resumable`].
     ///
     /// If the transactions before it leave too little of the caller's deadline, it fails with `RESOURCE_EXHAUSTED`
     /// and writes nothing.
     pub async fn transact<M: Message>(
         &self,
-        mut body: impl FnMut(&mut Transaction<'_>) -> Result<M, Status> + Send,
+        body: impl FnMut(&mut Transaction<'_>) -> Result<M, Status> + Send,
     ) -> Result<Response<M>, Status> {
-        let state = Arc::new(self.lock_uncommitted().await?);
+        let state = self.lock_uncommitted().await?;
+        // The earlier attempt took another path through the handler, or ran in another build.
+        if state.stored_value.is_some() {
+            return Err(response_lost());
+        }
+        self.commit(state, body, Slot::put_response)
+            .await
+            .map(Response::new)
+    }
+
+    /// Like [`Self::transact`], for a handler that has more to do after its commit, such as a wait for its workers.
+    /// `body` returns what that step needs: any message, or a plain `u64`, `String` or `()`.
+    ///
+    /// If the call has a request id, the transaction stores that value instead of a response. A resent call runs the
+    /// handler again from its start, and here gets the stored value without running `body`. So the caller gets no
+    /// response until one attempt has reached the handler's end. If the caller gives up, nothing finishes the step.
+    ///
+    /// All that the handler does outside `body` must be safe to repeat, including writes through [`Self::leader`].
+    /// Check the state inside `body`, because a resend sees the writes of the first attempt.
+    ///
+    /// ```no_run
+    /// # use tonic::{Response, Status};
+    /// # async fn wait_until_flushed(barrier: u64) {}
+    /// const BARRIERS: quorate::Table<u64> = quorate::Table::new("barriers");
+    /// # async fn flush(call: quorate::Call) -> Result<Response<u64>, Status> {
+    /// let barrier = call.transact_resumable(|tx| {
+    ///     let barrier = tx.id()?;
+    ///     tx.put(BARRIERS, "orders", &barrier);
+    ///     Ok(barrier)
+    /// }).await?;
+    /// wait_until_flushed(barrier).await;
+    /// Ok(Response::new(barrier))
+    /// # }
+    /// ```
+    pub async fn transact_resumable<M: Message + Default>(
+        &self,
+        body: impl FnMut(&mut Transaction<'_>) -> Result<M, Status> + Send,
+    ) -> Result<M, Status> {
+        let state = self.lock_uncommitted().await?;
+        let Some(value) = &state.stored_value else {
+            return self.commit(state, body, Slot::put_value).await;
+        };
+        state.may_have_committed.store(true, Relaxed);
+        M::decode(value.as_slice()).map_err(|error| {
+            Status::internal(format!(
+                "an earlier attempt of the call stored another type: {error}"
+            ))
+        })
+    }
+
+    /// `store` adds the encoded result to the transaction, if the call has a request id.
+    async fn commit<M: Message>(
+        &self,
+        state: OwnedMutexGuard<CallState>,
+        mut body: impl FnMut(&mut Transaction<'_>) -> Result<M, Status> + Send,
+        store: fn(&Slot, &mut Transaction<'_>, Vec<u8>),
+    ) -> Result<M, Status> {
+        let state = Arc::new(state);
         // This keeps the slot locked until the write is decided.
         let locked = Arc::clone(&state);
         let on_commit = Arc::new(move || locked.may_have_committed.store(true, Relaxed));
-        let respond = |tx: &mut Transaction<'_>| {
-            let response = body(tx)?;
+        let run = |tx: &mut Transaction<'_>| {
+            let result = body(tx)?;
             if let Some(slot) = &state.slot {
-                slot.put_response(tx, response.encode_to_vec());
+                store(slot, tx, result.encode_to_vec());
             }
-            Ok(Response::new(response))
+            Ok(result)
         };
         let deadline = self.deadline.or_else(|| Some(Instant::now() + TIMEOUT_MAX));
         self.leader
-            .transact_with(respond, Some(CallOptions { deadline, on_commit }))
+            .transact_with(run, Some(CallOptions { deadline, on_commit }))
             .await
     }
 
@@ -87,9 +147,10 @@ impl Call {
 }
 
 impl CallState {
-    pub(super) fn new(slot: Option<Arc<Slot>>) -> Arc<Mutex<Self>> {
+    pub(super) fn new(slot: Option<Arc<Slot>>, stored_value: Option<Vec<u8>>) -> Arc<Mutex<Self>> {
         Arc::new(Mutex::new(Self {
             slot,
+            stored_value,
             may_have_committed: AtomicBool::new(false),
         }))
     }

@@ -21,7 +21,7 @@ use super::call::{Call, CallState};
 use super::caller::Caller;
 use super::handler::{self, UserService};
 use super::request_bytes;
-use super::responses::{Slot, SlotLocks};
+use super::responses::{Committed, Slot, SlotLocks};
 use crate::auth::{EtcdAuthorizer, auth_error};
 use crate::health::problem::{Kind, Problem};
 use crate::leader_guard::{LeaderContext, LeaderGuard};
@@ -40,7 +40,12 @@ pub(crate) struct Gate {
 type Served = BoxFuture<'static, Result<Response<Body>, Status>>;
 
 enum Admission {
-    Run(Box<LeaderGuard>, Caller, Option<Slot>),
+    Run {
+        leader: Box<LeaderGuard>,
+        caller: Caller,
+        slot: Option<Slot>,
+        stored_value: Option<Vec<u8>>,
+    },
     Replay(Vec<u8>),
 }
 
@@ -109,7 +114,12 @@ impl Gate {
         let admitted = admitted.ok_or_else(|| unavailable(Unavailable::Stopped))?;
         match admitted.map_err(|_| unavailable(Unavailable::TimedOut))?? {
             Admission::Replay(message) => Ok(handler::replay(&message)),
-            Admission::Run(leader, caller, slot) => {
+            Admission::Run {
+                leader,
+                caller,
+                slot,
+                stored_value,
+            } => {
                 let (mut leader, slot) = (*leader, slot.map(Arc::new));
                 let mark = slot.clone().map(|slot| Arc::new(slot.into_mark()));
                 leader.call_mark = mark.as_ref().map(Arc::downgrade).unwrap_or_default();
@@ -126,7 +136,7 @@ impl Gate {
                 // A handler can read requests in a task of its own, while its client reads no responses.
                 let body = revocable::request(body, revocation());
                 head.extensions.insert(caller);
-                let state = CallState::new(slot.clone());
+                let state = CallState::new(slot.clone(), stored_value);
                 head.extensions.insert(Call {
                     leader: leader.clone(),
                     deadline: metadata.contains_key("grpc-timeout").then_some(deadline),
@@ -206,17 +216,22 @@ impl Gate {
                     .await
                     .map_err(unavailable)?,
             );
-            if let Some(slot) = &slot
-                && let Some(message) = slot.stored_response(&snapshot)?
-            {
-                return Ok(Admission::Replay(message));
-            }
+            let stored_value = match slot.as_ref().map_or(Ok(None), |slot| slot.committed(&snapshot))? {
+                Some(Committed::Response(message)) => return Ok(Admission::Replay(message)),
+                Some(Committed::Value(value)) => Some(value),
+                None => None,
+            };
             let caller = self.caller(head, metadata, &snapshot)?;
             drop(snapshot);
             let has_views = leader.wait_for_views().await.is_ok();
             match leader.store().permission(Some(leader.term())).await {
                 Ok(()) if has_views && leader.is_valid() => {
-                    return Ok(Admission::Run(Box::new(leader), caller, slot));
+                    return Ok(Admission::Run {
+                        leader: Box::new(leader),
+                        caller,
+                        slot,
+                        stored_value,
+                    });
                 }
                 Ok(()) | Err(StoreError::NotLeader) => {}
                 // No replica can run the call, so the client does not resend it.

@@ -5,7 +5,8 @@
 //! earlier terms are decided before a leader serves.
 //!
 //! A transaction of the handler that has no response stores a mark instead, so that a resend does not run again.
-//! A resend that succeeds without either stores a fence, so that an earlier attempt cannot commit if it arrives late.
+//! A resumable transaction adds its value to the mark. A resend then does run again, and gets that value.
+//! A resend that succeeds without any of these stores a fence, so that an earlier attempt cannot commit if it arrives late.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -52,6 +53,16 @@ struct StoredResponse {
     /// Set only in a fence: the `quorate-resend` of the attempt that has succeeded.
     #[prost(uint32, tag = "5")]
     resend: u32,
+    /// Set only in the mark of a resumable transaction. A leader that does not know this field sees a plain mark.
+    #[prost(bytes = "vec", optional, tag = "6")]
+    value: Option<Vec<u8>>,
+}
+
+/// What an earlier attempt of a call has committed, in encoded form.
+pub(super) enum Committed {
+    Response(Vec<u8>),
+    /// The value of a resumable transaction. The rest of the handler may not have run.
+    Value(Vec<u8>),
 }
 
 #[derive(Clone, Default)]
@@ -158,8 +169,8 @@ impl Slot {
         Body::new(StreamBody::new(frames.fuse()))
     }
 
-    /// The encoded response, if this call has been committed before.
-    pub(super) fn stored_response(&self, snapshot: &Snapshot) -> Result<Option<Vec<u8>>, Status> {
+    /// `None` if this call has not been committed before.
+    pub(super) fn committed(&self, snapshot: &Snapshot) -> Result<Option<Committed>, Status> {
         let Some(row) = snapshot.get(RESPONSES, &self.key)? else {
             return Ok(None);
         };
@@ -172,13 +183,9 @@ impl Slot {
         } else if self.may_replace(&stored) {
             Ok(None)
         } else if stored.sequence == self.sequence && stored.method == self.method {
-            Ok(Some(stored.message))
+            Ok(Some(Committed::Response(stored.message)))
         } else if stored.sequence == self.sequence && stored.marked_method == self.method {
-            let mut status = Status::already_exists(
-                "the call has run and committed, but its response is lost; it was not run again",
-            );
-            status.metadata_mut().insert(COMMITTED, 1.into());
-            Err(status)
+            Ok(Some(Committed::Value(stored.value.ok_or_else(response_lost)?)))
         } else {
             Err(Status::invalid_argument(
                 "this quorate-request-id, or a later one, was used for another call",
@@ -191,6 +198,16 @@ impl Slot {
             sequence: self.sequence,
             method: self.method.clone(),
             message,
+            ..StoredResponse::default()
+        };
+        tx.put_response(RESPONSES.stored_key(&self.key), stored.encode_to_vec());
+    }
+
+    pub(super) fn put_value(&self, tx: &mut Transaction<'_>, value: Vec<u8>) {
+        let stored = StoredResponse {
+            sequence: self.sequence,
+            marked_method: self.method.clone(),
+            value: Some(value),
             ..StoredResponse::default()
         };
         tx.put_response(RESPONSES.stored_key(&self.key), stored.encode_to_vec());
@@ -214,7 +231,7 @@ impl Slot {
 
     /// Call this before a successful response. It commits only for a resend that has committed nothing.
     pub(super) async fn fence_earlier_attempts(&self, leader: &LeaderGuard) -> Result<(), StoreError> {
-        if self.resend == 0 || !matches!(self.stored_response(&leader.store().read_local()?), Ok(None)) {
+        if self.resend == 0 || !matches!(self.committed(&leader.store().read_local()?), Ok(None)) {
             return Ok(());
         }
         let fence = StoredResponse {
@@ -243,6 +260,14 @@ impl Slot {
         stored.sequence < self.sequence
             || (stored.sequence == self.sequence && (1..=self.resend).contains(&stored.resend))
     }
+}
+
+pub(super) fn response_lost() -> Status {
+    let mut status = Status::already_exists(
+        "the call has run and committed, but its response is lost; it was not run again",
+    );
+    status.metadata_mut().insert(COMMITTED, 1.into());
+    status
 }
 
 /// Deletes the slots of clients that have gone.

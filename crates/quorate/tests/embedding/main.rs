@@ -23,6 +23,7 @@ mod pool_items;
 mod program;
 mod read_tables;
 mod restore;
+mod resumable_calls;
 mod retry_loops;
 mod services;
 mod table_sizes;
