@@ -6,6 +6,9 @@
 //! A move never concentrates a collection's channels on fewer
 //! workers, and one that spreads them over more workers needs no difference in load.
 //!
+//! A pool's items are tried in the order of a hash. Their ids follow the order in which they were put, so items with
+//! neighbouring ids tend to be busy at the same time, and must not all move to one worker.
+//!
 //! Only a few moves to one worker are in flight at once. Rebalancing skips a kind of work while unassigned
 //! items of that kind are being assigned. Nothing moves while balancing is paused, and a manually moved
 //! assignment is pinned for a fixed time. Index tasks are never moved, because they finish by themselves.
@@ -14,15 +17,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use quorate_coordinator::{Assignment, WorkItemId, WorkKind, WorkState};
+use quorate_coordinator::{Assignment, WorkItemId, WorkKind, WorkState, WorkerId};
 use quorate_types::LogTime;
 
 use crate::backoff::{BalanceBackoff, UtilizationRanges};
 use crate::containment::{allows_move, has_only_crashed, next_copy_at};
 use crate::context::Context;
+use crate::hash::hash;
 use crate::moves::{can_start_move, movable};
 use crate::profile::Utilization;
-use crate::state::PlannerState;
+use crate::state::{PlannerState, SourceScan};
 use crate::workers::LiveWorker;
 
 /// Two workers are balanced if their utilizations differ by at most `higher / TOLERANCE_DIVISOR`.
@@ -168,14 +172,10 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
         let is_heavy = least_in_group
             .get(group)
             .is_some_and(|(least, with_item)| is_unbalanced(utilization, *least) && *with_item < utilization);
-        let scan = state
-            .search
-            .scans
-            .get(&(kind, worker.id))
-            .copied()
-            .unwrap_or_default();
-        if !scan.is_done && worker.count(kind) > 1 && (is_heavy || may_spread(state, kind)) {
-            sources.push((scan.visits, Reverse(utilization), index, is_heavy));
+        let scan = state.search.scans.get(&(kind, worker.id));
+        let (visits, is_done) = scan.map_or((0, false), |scan| (scan.visits, scan.is_done));
+        if !is_done && worker.count(kind) > 1 && (is_heavy || may_spread(state, kind)) {
+            sources.push((visits, Reverse(utilization), index, is_heavy));
         }
     }
     sources.sort_unstable();
@@ -184,9 +184,15 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
         if read >= SCANS_PER_RUN * context.limits.balance_scan_max || !can_start_move(context, state) {
             return false;
         }
-        let mut batch = next_batch(context, state, from, kind);
+        let worker = context.workers.live[from].id;
+        let scan = state.search.scans.entry((kind, worker)).or_default();
+        let mut batch = match state.is_pool {
+            true => next_batch_by_hash(context, scan, worker, kind),
+            false => next_batch_by_id(context, scan, worker, kind),
+        };
+        scan.visits += 1;
         read += batch.len();
-        is_complete &= batch.len() < context.limits.balance_scan_max;
+        is_complete &= scan.is_done;
         if !is_heavy {
             // Only channels that share the worker with another of their collection can gain from a move.
             let collections = batch.chunk_by(|a, b| a.work.collection() == b.work.collection());
@@ -201,18 +207,34 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
     is_complete
 }
 
-fn next_batch(
+/// Orders all of the worker's items at once, because a batch of neighbours stays one however it is shuffled.
+fn next_batch_by_hash(
     context: &Context<'_>,
-    state: &mut PlannerState,
-    from: usize,
+    scan: &mut SourceScan,
+    worker: WorkerId,
     kind: WorkKind,
 ) -> Vec<Assignment> {
-    let (image, worker, max) = (
-        context.image,
-        context.workers.live[from].id,
-        context.limits.balance_scan_max,
-    );
-    let scan = state.search.scans.entry((kind, worker)).or_default();
+    let (image, max) = (context.image, context.limits.balance_scan_max);
+    if scan.visits == 0 {
+        let mut items = Vec::from_iter(image.assignments_of_kind(worker, kind, None).map(|run| run.work));
+        // With the worker in the hash, an item that has just moved is not the first to move again.
+        items.sort_by_cached_key(|work| hash((worker, *work)));
+        scan.unread = items.into_iter();
+    }
+    let items = scan.unread.by_ref().take(max);
+    let batch = items.filter_map(|work| image.assignment(worker, work)).collect();
+    scan.is_done = scan.unread.as_slice().is_empty();
+    batch
+}
+
+/// Keeps the channels of a collection together.
+fn next_batch_by_id(
+    context: &Context<'_>,
+    scan: &mut SourceScan,
+    worker: WorkerId,
+    kind: WorkKind,
+) -> Vec<Assignment> {
+    let (image, max) = (context.image, context.limits.balance_scan_max);
     let batch: Vec<_> = match scan.after {
         None => image.assignments_of_kind(worker, kind, None).take(max).collect(),
         after => image
@@ -221,7 +243,6 @@ fn next_batch(
             .take(max)
             .collect(),
     };
-    scan.visits += 1;
     scan.after = batch.last().map(|last| last.work);
     scan.is_done = batch.len() < max;
     batch

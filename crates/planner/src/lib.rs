@@ -7,7 +7,8 @@
 //! have waited.
 //!
 //! A run reads every worker, the unassigned work items (up to the [`Limits`]) and its own moves in flight. It
-//! never scans all assignments; it reads the items of a pool with copies a batch at a time.
+//! never scans all assignments; it reads the items of a pool with copies a batch at a time. To balance a pool, it
+//! lists the items of each overloaded worker once in a pass, and then examines them in batches.
 //!
 //! The caller decides when to plan. The planner enforces no memory limit: a worker that is full rejects
 //! the assignment, and the next worker is tried.

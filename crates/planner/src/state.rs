@@ -1,7 +1,8 @@
 //! The state that the planner keeps from one run to the next.
 //!
 //! Losing it costs some work, but does not change the final placement. Its size is bounded by the number of
-//! workers, of assignments in progress, and of moves in flight.
+//! workers, of assignments in progress, and of moves in flight. While a pool is being balanced, it also has the ids
+//! of the items that the balancer has yet to read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -106,10 +107,13 @@ pub(crate) struct CopyScan {
 }
 
 /// How far a pass has read one worker's assignments of one kind.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct SourceScan {
     pub(crate) visits: u32,
+    /// Outside pools: the last assignment that was read.
     pub(crate) after: Option<WorkItemId>,
+    /// In a pool: the rest of the items that the worker had at the first visit.
+    pub(crate) unread: std::vec::IntoIter<WorkItemId>,
     pub(crate) is_done: bool,
 }
 

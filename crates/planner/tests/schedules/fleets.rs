@@ -205,3 +205,26 @@ fn replacements_get_items_while_other_workers_keep_dying() {
         world.counts()
     );
 }
+
+#[test]
+fn a_new_worker_gets_a_part_of_each_group_of_neighbouring_items() {
+    // With the larger groups, the items of one worker fill several of the balancer's batches.
+    for (group_size, prepares) in [(60, false), (60, true), (300, false), (300, true)] {
+        let mut real = Real::new(FEATURE_LEVEL_MAX);
+        real.prepares = prepares;
+        let mut world = World::new(real, setup(3, 8 * group_size));
+        assert!(world.within(60_000, World::is_balanced));
+        world.apply(Event::Start(None));
+        assert!(world.within(120_000, |world| world.counts().len() == 4 && world.is_balanced()));
+        let share = |group: usize| {
+            let items = group * group_size..(group + 1) * group_size;
+            items.filter(|item| world.owner(*item) == Some(3)).count()
+        };
+        let shares = Vec::from_iter((0..8).map(share));
+        let fair = group_size / 12..=group_size / 2;
+        assert!(
+            shares.iter().all(|share| fair.contains(share)),
+            "{prepares} {shares:?}"
+        );
+    }
+}
