@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use quorate_client::{Client, Credentials, HandlerError, Item, ItemCopy, TlsFiles, Worker};
+use quorate_client::{Client, HandlerError, Item, ItemCopy, Worker};
 use tokio::signal::unix::{SignalKind, signal};
 
 struct PrintOnStop(String);
@@ -69,20 +69,6 @@ async fn prepare(copy: ItemCopy) -> Result<(), HandlerError> {
     handle(item, false).await
 }
 
-fn connect() -> Result<Client, HandlerError> {
-    let seeds = env::var("QUORATE_SEEDS").unwrap_or_else(|_| "127.0.0.1:2379".to_owned());
-    let mut builder = Client::builder(seeds.split(','));
-    let path = |name| env::var_os(name).map(Into::into);
-    if let Some(ca) = path("QUORATE_TLS_CA") {
-        let identity = path("QUORATE_TLS_CERT").zip(path("QUORATE_TLS_KEY"));
-        builder = builder.tls(TlsFiles { ca, identity });
-    }
-    if let Some(credentials) = Credentials::from_env()? {
-        builder = builder.credentials(credentials);
-    }
-    Ok(builder.connect()?)
-}
-
 async fn run() -> Result<(), HandlerError> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [pool, names, ttl_ms, mode, rest @ ..] = &arguments[..] else {
@@ -105,7 +91,7 @@ async fn work(
 ) -> Result<(), HandlerError> {
     let is_broken = rest == ["broken"];
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let mut builder = Worker::pool(&connect()?, pool, name).ttl(ttl);
+    let mut builder = Worker::pool(&Client::from_env()?, pool, name).ttl(ttl);
     if mode == "strict" {
         builder = builder.strict();
     } else if mode == "overlap" {

@@ -1,12 +1,12 @@
 //! A user's name and password, and how they are loaded.
 
-use std::env::{self, VarError};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use quorate_api::etcdserverpb::AuthenticateRequest;
 use quorate_tls::BuiltInLogin;
 
+use crate::environment::variable;
 use crate::error::Error;
 
 const USER_VARIABLE: &str = "QUORATE_USER";
@@ -115,15 +115,6 @@ impl Credentials {
             )),
             (None, None) => Ok(None),
         }
-    }
-}
-
-/// An empty variable counts as unset.
-fn variable(name: &str) -> Result<Option<String>, Error> {
-    match env::var(name) {
-        Ok(value) => Ok(Some(value).filter(|value| !value.trim().is_empty())),
-        Err(VarError::NotPresent) => Ok(None),
-        Err(VarError::NotUnicode(_)) => Err(Error::invalid(name, "the value is not UTF-8")),
     }
 }
 

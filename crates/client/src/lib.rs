@@ -98,6 +98,7 @@ mod core;
 mod credentials;
 mod data;
 mod deadline;
+mod environment;
 mod error;
 mod handle;
 mod ids;

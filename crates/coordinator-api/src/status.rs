@@ -46,7 +46,7 @@ pub fn unauthorized(error: AuthError) -> Status {
         AuthError::NoToken => (
             Code::Unauthenticated,
             "this request needs a login; set QUORATE_USER to the NAME:PASSWORD that `quorate secret login worker` prints, or \
-             to an etcd user's while authentication is on; a program reads that variable with Credentials::from_env (Rust), \
+             to an etcd user's while authentication is on; a program reads that variable with Client::from_env (Rust), \
              LeaderChannel.from_env (Python) or NewConnFromEnv (Go)",
         ),
         AuthError::InvalidToken => (

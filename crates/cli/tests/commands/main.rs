@@ -6,6 +6,7 @@ mod auth;
 mod backup_files;
 mod bench;
 mod catalog;
+mod client_variables;
 mod dev;
 mod errors;
 mod etcd;

@@ -11,6 +11,7 @@ use quorate_tls::{ClientFiles, ClientTls};
 use crate::client::Client;
 use crate::core::Core;
 use crate::credentials::Credentials;
+use crate::environment;
 use crate::error::Error;
 use crate::login::Login;
 
@@ -32,6 +33,22 @@ impl Client {
     /// Creates a client with default settings. [`Client::builder`] describes the `seeds`.
     pub fn connect<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Result<Self, Error> {
         Self::builder(seeds).connect()
+    }
+
+    /// Creates a client from the variables of the command line: `QUORATE_SEEDS`, which must be set, `QUORATE_TLS_CA`,
+    /// `QUORATE_TLS_CERT`, `QUORATE_TLS_KEY`, `QUORATE_USER` and `QUORATE_PASSWORD_FILE`. An empty one counts as unset.
+    ///
+    /// Fails with [`Error::Invalid`] if the variables of TLS or of the login are incomplete, and as [`Builder::connect`] does.
+    ///
+    /// # Panics
+    /// Panics if called outside a tokio runtime.
+    pub fn from_env() -> Result<Self, Error> {
+        let builder = Builder {
+            tls: environment::tls_files()?,
+            credentials: Credentials::from_env()?,
+            ..Self::builder([environment::seeds()?])
+        };
+        builder.connect()
     }
 
     /// Returns a builder for a client. `seeds` are addresses of replicas: `HOST` for the port 2379, `HOST:PORT`,
