@@ -53,22 +53,26 @@ async fn the_index_follows_updates_and_deletions() -> Result<(), TaskError> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pages_of_a_query_have_each_match_once() -> Result<(), TaskError> {
+async fn the_pages_of_a_query_have_each_match_of_one_tenant_once() -> Result<(), TaskError> {
     let coordinator = TestCoordinator::start(|builder| builder).await?;
     let fill = coordinator.leader().transact(|tx| {
         for number in 0..600 {
             let bytes = u64::from([3, 499, 500].contains(&number)) << 20;
-            tx.put(FILES, &format!("{number:03}"), &File { owner: 1, bytes });
+            tx.put(FILES, &format!("b/{number:03}"), &File { owner: 1, bytes });
+        }
+        for path in ["a/1", "b-2/1", "b0/1", "c/1"] {
+            let (owner, bytes) = (2, 1 << 20);
+            tx.put(FILES, path, &File { owner, bytes });
         }
         Ok(())
     });
     fill.await?;
     let snapshot = coordinator.store().read().await?;
-    let (first, next) = large_files(&snapshot, None)?;
-    assert_eq!(first, ["003", "499"]);
+    let (first, next) = large_files(&snapshot, "b", "")?;
+    assert_eq!(first, ["b/003", "b/499"]);
     assert_eq!(
-        large_files(&snapshot, next.as_deref())?,
-        (vec!["500".to_owned()], None)
+        large_files(&snapshot, "b", &next.unwrap())?,
+        (vec!["b/500".to_owned()], None)
     );
     Ok(())
 }
