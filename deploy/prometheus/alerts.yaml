@@ -366,35 +366,39 @@ groups:
             shows its error.
 
       - alert: QuorateWorkCrashing
-        expr: max by (job, namespace) (quorate_work_crashes_max) >= 3
+        expr: max by (job, namespace, pool) (quorate_work_crashes_max) >= 3
         for: 2m
         labels:
           severity: warning
         annotations:
           summary: The workers of one item keep crashing
           description: >-
-            One item was in {{ $value }} crashes. `quorate pool list` shows its pool, and `quorate pool items POOL` lists it
-            first. For other work, the log line `health changed` names it.
+            One item was in {{ $value }} crashes. {{ if $labels.pool }}`quorate pool items` lists it first in the pool
+            {{ $labels.pool }}.{{ else }}`quorate pool list` shows its pool, and `quorate pool items POOL` lists it
+            first. For other work, the log line `health changed` names it.{{ end }}
 
       - alert: QuorateStandbysMissing
-        expr: max by (job, namespace) (quorate_pool_standbys_missing) > 0
+        expr: max by (job, namespace, pool) (quorate_pool_standbys_missing) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: A pool has fewer standbys than its policy asks for
           description: >-
-            {{ $value }} standbys are not ready, so a failover would wait for a load. `quorate pool list` shows the pool.
+            {{ $value }} standbys are not ready, so a failover would wait for a load.
+            {{ if $labels.pool }}The pool is {{ $labels.pool }}.{{ else }}`quorate pool list` shows the pool.{{ end }}
 
       - alert: QuorateWorkSetAside
-        expr: max by (job, namespace) (quorate_work_set_aside) > 0
+        expr: max by (job, namespace, pool) (quorate_work_set_aside) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: Work is set aside because it fails on every worker
           description: >-
-            `quorate workers retry --dry-run` shows the errors. Fix the cause, and run `quorate workers retry`.
+            {{ if $labels.pool }}`quorate pool items --state set_aside` shows the errors in the pool {{ $labels.pool }}. Fix the
+            cause, and run `quorate pool retry`.{{ else }}`quorate workers retry --dry-run` shows the errors. Fix the cause, and run
+            `quorate workers retry`.{{ end }}
 
       - alert: QuorateProgramProblem
         expr: max by (job, namespace, kind, source, key) (quorate_program_problem_info) > 0

@@ -469,6 +469,44 @@ tests:
               description: >-
                 7 standbys are not ready, so a failover would wait for a load. `quorate pool list` shows the pool.
 
+  # One of two pools has problems.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_work_crashes_max{instance="a", pool="feeds"}'
+        values: 7x15
+      - series: 'quorate_pool_standbys_missing{instance="a", pool="feeds"}'
+        values: 2x15
+      - series: 'quorate_work_set_aside{instance="a", pool="feeds"}'
+        values: 1x15
+      - series: 'quorate_work_set_aside{instance="a", pool="shards"}'
+        values: 0x15
+      - series: 'quorate_work_set_aside{instance="a"}'
+        values: 0x15
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateWorkCrashing
+        exp_alerts:
+          - exp_labels: {severity: warning, pool: feeds}
+            exp_annotations:
+              summary: The workers of one item keep crashing
+              description: One item was in 7 crashes. `quorate pool items` lists it first in the pool feeds.
+      - eval_time: 15m
+        alertname: QuorateStandbysMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, pool: feeds}
+            exp_annotations:
+              summary: A pool has fewer standbys than its policy asks for
+              description: 2 standbys are not ready, so a failover would wait for a load. The pool is feeds.
+      - eval_time: 15m
+        alertname: QuorateWorkSetAside
+        exp_alerts:
+          - exp_labels: {severity: warning, pool: feeds}
+            exp_annotations:
+              summary: Work is set aside because it fails on every worker
+              description: >-
+                `quorate pool items --state set_aside` shows the errors in the pool feeds. Fix the cause, and run
+                `quorate pool retry`.
+
   # A view fails on two replicas. A row is undecodable only briefly.
   - interval: 1m
     input_series:

@@ -19,6 +19,8 @@ Each replica serves these metrics at `/metrics` on its HTTP port and its client 
 header, in Prometheus' classic text format.
 A histogram has the usual `_bucket`, `_sum` and `_count` series. The `node` label is the node ID of a peer.
 A gRPC method has series from its first call on, and a role while it has candidates.
+The label `pool` has one value for each of up to 256 pools, and a series without it is for work outside pools. While
+[names are hidden](../operate/security.md#what-authentication-does-not-protect), that series covers the pools too.
 While workers are sick, `quorate_sick_worker_info` has up to 100 series with the labels `worker`, `fault` and `kind`.
 
 ";
@@ -55,8 +57,11 @@ async fn complete_table(replicas: &[Coordinator]) -> String {
         replica.ready().await.unwrap();
     }
     let client = Client::builder([&replicas[0].member_config().client_address]).deadline(TIMEOUT);
+    let client = client.connect().unwrap();
+    // The label `pool` appears with the first pool.
+    client.pool("pool").put("key", "", 1).await.unwrap();
     // Campaign in a role election, so that the `quorate_role_*` metrics have samples.
-    let campaign = client.connect().unwrap().roles().campaign("role", "holder");
+    let campaign = client.roles().campaign("role", "holder");
     let _candidate = Box::pin(campaign.start()).await.unwrap();
     loop {
         for replica in replicas {
@@ -111,7 +116,7 @@ fn labels(samples: &[&str]) -> String {
     labels.remove("le");
     let describe = |(name, values)| match name {
         // Omit these labels' values, which depend on the replica and on the calls that it has served.
-        "Local" | "Remote" | "To" | "cluster_version" | "holder" | "node" | "role" | "server_id"
+        "Local" | "Remote" | "To" | "cluster_version" | "holder" | "node" | "pool" | "role" | "server_id"
         | "server_version" | "version" => format!("`{name}`"),
         _ if str::starts_with(name, "grpc_") => format!("`{name}`"),
         _ => format!("`{name}`: {}", as_code(values)),

@@ -357,7 +357,10 @@ async fn crashes_and_missing_standbys_are_shown_and_the_policy_sets_the_worst_it
     assert_page_has(
         &cluster,
         "/metrics",
-        &["quorate_work_crashes_max 2", "quorate_pool_standbys_missing 2"],
+        &[
+            r#"quorate_work_crashes_max{pool="p"} 2"#,
+            r#"quorate_pool_standbys_missing{pool="p"} 2"#,
+        ],
     );
 
     assert_eq!(
@@ -371,7 +374,10 @@ async fn crashes_and_missing_standbys_are_shown_and_the_policy_sets_the_worst_it
     assert_page_has(
         &cluster,
         "/metrics",
-        &["quorate_work_crashes_max 0", "quorate_work_set_aside 1"],
+        &[
+            r#"quorate_work_crashes_max{pool="p"} 0"#,
+            r#"quorate_work_set_aside{pool="p"} 1"#,
+        ],
     );
     assert_eq!(json("pool retry p")["retried"], 1);
     assert_eq!(json("pool list")["most_crashes"], 0);

@@ -20,6 +20,7 @@ mod operator;
 mod overload;
 mod own_process;
 mod pool_items;
+mod pool_metrics;
 mod program;
 mod read_tables;
 mod restore;

@@ -6,6 +6,7 @@ mod elected_roles;
 mod etcd;
 pub mod family;
 mod format;
+mod pools;
 mod process;
 mod worker_health;
 
@@ -30,7 +31,8 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
         program_text = (environment.program.metrics)(&image);
         let hides_names = environment.hides_names(Some(&image));
         families.extend(elected_roles::families(&image, hides_names));
-        families.extend(worker_health::families(&image, hides_names));
+        families.extend(pools::families(&image, hides_names));
+        families.push(worker_health::family(&image, hides_names));
     }
     families.extend(call_families(routes));
     families.push(Family::gauge(
