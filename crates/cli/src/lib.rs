@@ -22,6 +22,7 @@ mod member;
 mod member_selector;
 mod output;
 mod pool;
+mod pool_items;
 mod pool_policy;
 mod proxy;
 mod recover;

@@ -1,6 +1,5 @@
 //! `quorate pool`: the items and workers of pools.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use quorate_client::{Client, Pool, v1};
@@ -12,8 +11,8 @@ use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
-use crate::output::{Format, Output, TableRow, enum_name};
-use crate::pool_policy;
+use crate::output::{Output, TableRow};
+use crate::{pool_items, pool_policy};
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const NEW_ITEM_WEIGHT: u64 = 1;
@@ -46,8 +45,8 @@ enum Command {
     #[command(after_help = "Example: quorate pool delete shards eu-1")]
     Delete(ItemName),
     /// List a pool's items with their owners and errors; the table has those with the most crashes first
-    #[command(after_help = "Example: quorate pool items shards")]
-    Items(PoolName),
+    #[command(after_help = "Example: quorate pool items shards --prefix eu- --state waiting,loading")]
+    Items(pool_items::Arguments),
     /// List a pool's workers
     #[command(after_help = "Example: quorate pool workers shards")]
     Workers(PoolName),
@@ -111,22 +110,6 @@ json_view! {
         outdated: Option<u64> = None,
     }
 
-    struct ItemRow from item: v1::PoolItem {
-        key: String,
-        /// `None` unless the payload is UTF-8.
-        payload: Option<String> = String::from_utf8(item.payload.clone()).ok(),
-        payload_bytes: usize = item.payload.len(),
-        weight: u64,
-        state: String = enum_name::pool_item_state(item.state),
-        owner: String,
-        address: String,
-        token: u64,
-        failures: u32,
-        error: String,
-        crashes: Option<u32> = None,
-        outdated: bool = false,
-    }
-
     struct WorkerRow from worker: v1::PoolWorkerInfo {
         name: String,
         address: String,
@@ -170,28 +153,6 @@ impl TableRow for PoolRow {
         (right("MISSING STANDBYS"), |row| or_dash(row.missing_standbys)),
         (right("MOST CRASHES"), |row| or_dash(row.most_crashes)),
         (right("OUTDATED"), |row| or_dash(row.outdated)),
-    ];
-}
-
-impl TableRow for ItemRow {
-    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
-        (left("KEY"), |row| row.key.clone()),
-        (right("WEIGHT"), |row| row.weight.to_string()),
-        (left("STATE"), |row| {
-            if row.outdated {
-                format!("{}, outdated", row.state)
-            } else {
-                row.state.clone()
-            }
-        }),
-        (left("OWNER"), |row| {
-            or_dash((row.token != 0).then_some(&row.owner))
-        }),
-        (right("TOKEN"), |row| {
-            or_dash((row.token != 0).then_some(row.token))
-        }),
-        (right("CRASHES"), |row| or_dash(row.crashes)),
-        (left("ERROR"), |row| row.error.clone()),
     ];
 }
 
@@ -240,7 +201,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 format!("{item:?} is not in the pool {pool} now\n")
             })
         }
-        Command::Items(PoolName { pool }) => list_items(&client.pool(pool), output).await,
+        Command::Items(arguments) => pool_items::run(arguments, client, output).await,
         Command::Workers(PoolName { pool }) => {
             let workers = client.pool(pool).workers().await?;
             output.print_rows(&Vec::from_iter(workers.iter().map(WorkerRow::of)))
@@ -315,20 +276,6 @@ async fn list_pools(client: &Client, output: &Output) -> Result<(), Failure> {
             row.most_crashes = Some(health.most_crashes);
             row.outdated = Some(health.outdated);
         }
-    }
-    output.print_rows(&rows)
-}
-
-async fn list_items(pool: &Pool, output: &Output) -> Result<(), Failure> {
-    let mut rows = Vec::from_iter(pool.list().await?.iter().map(ItemRow::of));
-    for health in pool.item_health().await? {
-        if let Ok(at) = rows.binary_search_by(|row| row.key.cmp(&health.key)) {
-            (rows[at].crashes, rows[at].outdated) = (Some(health.crashes), health.outdated);
-        }
-    }
-    // Scripts may rely on the order by key.
-    if !matches!(output.format, Format::Json) {
-        rows.sort_by_key(|row| Reverse(row.crashes));
     }
     output.print_rows(&rows)
 }

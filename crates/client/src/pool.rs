@@ -130,9 +130,15 @@ impl Pool {
 
     /// Lists the items with their owners, by key. Each page is linearizable; the listing as a whole is not.
     pub async fn list(&self) -> Result<Vec<v1::PoolItem>, Error> {
+        self.list_prefix("").await
+    }
+
+    /// Like [`Self::list`], for the keys that start with `prefix`.
+    pub async fn list_prefix(&self, prefix: impl Into<String>) -> Result<Vec<v1::PoolItem>, Error> {
         let request = v1::ListPoolItemsRequest {
             pool: self.name.clone(),
-            ..Default::default()
+            prefix: prefix.into(),
+            page: None,
         };
         all_pages!(self.items_page(request).items).try_collect().await
     }

@@ -425,3 +425,45 @@ async fn with_prepared_updates_the_old_payload_runs_until_a_new_one_has_loaded()
     assert_eq!(next(&mut owned).await, b"new");
     assert_eq!(json("pool list")["outdated"], 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn items_are_filtered_and_show_the_age_of_their_reports() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let items = [("a/1", "", 1), ("a/2", "", 1), ("b/1", "", 1)];
+    client.pool("p").put_all(items).await.unwrap();
+    let keys = |flags: &str| {
+        let rows = cluster.json_rows(&words(&format!("pool items p {flags}")));
+        Vec::from_iter(rows.iter().map(|row| row["key"].as_str().unwrap().to_owned()))
+    };
+    assert_eq!(keys("--prefix a/"), ["a/1", "a/2"]);
+    assert!(keys("--state ready").is_empty());
+    let misspelt = words("pool items p --state runing");
+    cluster.run(&misspelt).assert_failed(2, &misspelt);
+
+    let (sender, mut guards) = unbounded_channel();
+    let worker = Worker::pool(&client, "p", "w").ttl(HOUR).start(move |item| {
+        match item.key.as_str() {
+            "a/1" => item.report("position").unwrap(),
+            "a/2" => sender.send(item.guard()).unwrap(),
+            _ => {}
+        }
+        serve(item)
+    });
+    let (_worker, _guard) = (worker.await.unwrap(), next(&mut guards).await);
+    wait_for_owners(&client, "p", &["w"; 3]).await;
+    let age = |key: &str| cluster.json(&["pool", "items", "p", "--prefix", key])["report_age_ms"].as_u64();
+    let first_age = WAIT.until("the report", async || age("a/1")).await;
+    WAIT.until("the report ages", async || age("a/1") > Some(first_age))
+        .await;
+    assert_eq!(age("b/1"), None);
+
+    client.pool("p").delete("a/2").await.unwrap();
+    assert_eq!(keys("--prefix a/ --state ready"), ["a/1"]);
+    assert_eq!(keys("--state waiting,stopping"), ["a/2"]);
+    let table = cluster.succeeds(&words("pool items p --state stopping"));
+    assert!(
+        table.contains("REPORT AGE") && table.contains("stopping, deleted"),
+        "{table}"
+    );
+}
