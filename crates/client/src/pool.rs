@@ -114,7 +114,7 @@ impl Pool {
         .await
     }
 
-    /// Returns an item with its owner.
+    /// Returns an item with its owner. A deleted item is `None` at once, although [`Self::list`] has it while it stops.
     pub async fn get(&self, key: impl Into<String>) -> Result<Option<v1::PoolItem>, Error> {
         let key = key.into();
         let page = Some(v1::Page {
@@ -125,7 +125,10 @@ impl Pool {
         let listed = self
             .items_page(v1::ListPoolItemsRequest { pool, prefix, page })
             .await?;
-        Ok(listed.items.into_iter().find(|item| item.key == key))
+        Ok(listed
+            .items
+            .into_iter()
+            .find(|item| item.key == key && !item.deleted))
     }
 
     /// Lists the items with their owners, by key. Each page is linearizable; the listing as a whole is not.

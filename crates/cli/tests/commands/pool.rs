@@ -466,4 +466,8 @@ async fn items_are_filtered_and_show_the_age_of_their_reports() {
         table.contains("REPORT AGE") && table.contains("stopping, deleted"),
         "{table}"
     );
+
+    assert_eq!(client.pool("p").get("a/2").await.unwrap(), None);
+    cluster.succeeds(&words("pool put p a/2"));
+    assert!(client.pool("p").get("a/2").await.unwrap().is_some());
 }
