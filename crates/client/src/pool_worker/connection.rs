@@ -27,6 +27,7 @@ pub(super) enum Event {
     /// The leader has renewed the session for a request that was sent at this time.
     Renewed(Instant),
     Order(v1::RunOrder),
+    ItemReportsWanted,
     Drained,
 }
 
@@ -152,6 +153,7 @@ impl Connection {
                 }
                 self.emit(Event::Order(order));
             }
+            Some(ResponseKind::ItemReportsWanted(_)) => self.emit(Event::ItemReportsWanted),
             Some(ResponseKind::Drained(_)) => self.emit(Event::Drained),
             Some(ResponseKind::Opened(_) | ResponseKind::Closed(_)) | None => {}
         }

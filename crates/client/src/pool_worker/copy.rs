@@ -11,6 +11,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::deadline::{Deadline, has_passed, run_unless};
 use super::item::{Item, ItemGuard, report_progress};
+use super::mailbox::Mailbox;
 use crate::worker::HandlerError;
 
 pub(super) type CopyHandler =
@@ -31,7 +32,8 @@ pub struct ItemCopy {
 #[derive(Debug, Default)]
 struct Signals {
     is_prepared: watch::Sender<bool>,
-    token: watch::Sender<Option<u64>>,
+    /// Comes with the token.
+    mailbox: watch::Sender<Option<Mailbox>>,
     is_token_taken: AtomicBool,
     is_ready: watch::Sender<bool>,
     is_cancelled: watch::Sender<bool>,
@@ -56,14 +58,14 @@ impl ItemCopy {
     pub async fn ownership(&self) -> Result<Item, HandlerError> {
         let signals = &self.signals;
         signals.is_prepared.send_replace(true);
-        let (guard, mut token) = (self.guard(), signals.token.subscribe());
-        let token = tokio::select! {
+        let (guard, mut mailbox) = (self.guard(), signals.mailbox.subscribe());
+        let mailbox = tokio::select! {
             biased;
             () = guard.cancelled() => None,
-            token = token.wait_for(Option::is_some) => *token?,
+            mailbox = mailbox.wait_for(Option::is_some) => mailbox?.clone(),
         };
+        let mailbox = mailbox.ok_or("the copy was cancelled")?;
         let order = v1::RunOrder {
-            token: token.ok_or("the copy was cancelled")?,
             key: self.key.clone(),
             payload: self.payload.clone(),
             weight: self.weight,
@@ -75,6 +77,7 @@ impl ItemCopy {
         }
         Ok(Item::new(
             order,
+            mailbox,
             signals.is_ready.clone(),
             signals.is_cancelled.clone(),
         ))
@@ -85,7 +88,7 @@ impl ItemCopy {
 pub(super) async fn run_copy(
     handler: CopyHandler,
     order: v1::RunOrder,
-    promotion: oneshot::Receiver<u64>,
+    promotion: oneshot::Receiver<Mailbox>,
     is_cancelled: watch::Sender<bool>,
     deadline: Deadline,
     report: impl Fn(u64, State),
@@ -106,14 +109,14 @@ pub(super) async fn run_copy(
             report_progress(preparation, |state| report(order.token, state)).await;
             pending().await
         };
-        let token = tokio::select! {
+        let mailbox = tokio::select! {
             biased;
-            Ok(token) = promotion => token,
+            Ok(mailbox) = promotion => mailbox,
             never = as_copy => never,
         };
-        let readiness = signals.is_ready.subscribe();
+        let (token, readiness) = (mailbox.token(), signals.is_ready.subscribe());
         if renewals.wait_for(|deadline| !has_passed(*deadline)).await.is_ok() {
-            signals.token.send_replace(Some(token));
+            signals.mailbox.send_replace(Some(mailbox));
         }
         report_progress(readiness, |state| report(token, state)).await;
         pending().await
@@ -128,7 +131,7 @@ pub(super) async fn run_copy(
         signals.is_ready.send_replace(true);
         pending().await
     };
-    let is_late = || signals.token.borrow().is_some() && has_passed(*deadline.borrow());
+    let is_late = || signals.mailbox.borrow().is_some() && has_passed(*deadline.borrow());
     tokio::select! {
         biased;
         never = reporting => never,

@@ -50,6 +50,7 @@ impl Test {
             token,
             payload,
             weight: 1,
+            value: b"v".into(),
         };
         assert_eq!(self.runs.on_order(order), None);
     }
@@ -77,6 +78,7 @@ async fn a_promoted_copy_is_ready_only_when_its_handler_says_so() {
     test.order(Action::Forget, 1, Vec::new());
     let item = copy.ownership().await.unwrap();
     assert_eq!((item.token, &item.payload[..]), (2, &b"p"[..]));
+    assert_eq!(item.value(), b"v");
     assert_eq!(test.report().await, Some((2, State::Loading)));
     assert_eq!(test.report().await, None);
     let table: Vec<_> = test

@@ -42,6 +42,8 @@ pub(super) struct Driver {
     /// The last error, until the first session is open.
     pub(super) joined: watch::Sender<Result<(), String>>,
     pub(super) requests: Option<mpsc::UnboundedSender<Option<RequestKind>>>,
+    /// Whether the leader has permitted a batch of item reports on that stream.
+    pub(super) may_send_batch: bool,
     /// Set once the worker is closing: the number of runs that it cancelled for that.
     pub(super) cancelled: Option<usize>,
 }
@@ -92,6 +94,7 @@ impl Driver {
         let mut connection = tokio::spawn(connection.run(Arc::clone(&self.core.topology), opener));
         let mut goal = self.goal.clone();
         let dropped = async move { while goal.changed().await.is_ok() {} };
+        let mailboxes = self.runs.mailboxes().clone();
         let serve = async {
             loop {
                 tokio::select! {
@@ -99,6 +102,10 @@ impl Driver {
                     Ok(()) = self.goal.changed() => self.pursue_goal().await?,
                     report = self.runs.next_report() => self.send(RequestKind::Report(report?)),
                     Some(event) = events.recv() => self.on_event(event).await?,
+                    reports = mailboxes.next_batch(), if self.may_send_batch => {
+                        self.may_send_batch = false;
+                        self.send(RequestKind::ItemReports(v1::ItemReports { reports }));
+                    }
                 }
             }
         };
@@ -120,6 +127,8 @@ impl Driver {
         match event {
             Event::Opened { requests, digest } => {
                 self.requests = Some(requests);
+                self.may_send_batch = false;
+                self.runs.mailboxes().make_all_due();
                 let _ = self.joined.send_replace(Ok(()));
                 self.runs
                     .reports(digest)
@@ -135,6 +144,7 @@ impl Driver {
                     self.send(RequestKind::Report(report));
                 }
             }
+            Event::ItemReportsWanted => self.may_send_batch = true,
             Event::Drained if *self.goal.borrow() == Goal::Drain => self.close().await?,
             Event::Renewed(_) | Event::Order(_) | Event::Drained => {}
         }

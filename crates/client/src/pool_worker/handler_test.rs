@@ -8,6 +8,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::copy::{CopyHandler, ItemCopy, run_copy};
+use super::mailbox::{Mailbox, Mailboxes};
+use super::monitor::RunId;
 use crate::worker::HandlerError;
 
 /// Identifies the copy's reports. No token is 0.
@@ -26,7 +28,11 @@ enum Step {
 pub struct HandlerTest {
     task: JoinSet<Option<String>>,
     step: watch::Receiver<Step>,
-    promotion: Option<oneshot::Sender<u64>>,
+    promotion: Option<oneshot::Sender<Mailbox>>,
+    /// Its token is [`COPY_ID`] until the promotion.
+    run: RunId,
+    value: Vec<u8>,
+    mailboxes: Mailboxes,
     is_cancelled: watch::Sender<bool>,
     failure: Option<String>,
 }
@@ -43,8 +49,9 @@ impl HandlerTest {
         F: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
         let handler: CopyHandler = Arc::new(move |copy| Box::pin(handler(copy)));
+        let key = key.into();
         let order = v1::RunOrder {
-            key: key.into(),
+            key: key.clone(),
             payload: payload.into(),
             weight,
             token: COPY_ID,
@@ -77,6 +84,9 @@ impl HandlerTest {
             task,
             step,
             promotion: Some(promotion),
+            run: (key, COPY_ID),
+            value: Vec::new(),
+            mailboxes: Mailboxes::default(),
             is_cancelled,
             failure: None,
         }
@@ -94,8 +104,29 @@ impl HandlerTest {
     pub fn promote(&mut self, token: u64) {
         assert_ne!(token, COPY_ID, "a token is above 0");
         let promotion = self.promotion.take().expect("a copy is promoted only once");
+        self.run.1 = token;
         // If the handler has failed, the next wait reports that.
-        _ = promotion.send(token);
+        _ = promotion.send(self.mailboxes.open(self.run.clone(), self.value.clone()));
+    }
+
+    /// Sets the item's [value](crate::Item::value), before or after the promotion.
+    pub fn set_value(&mut self, value: impl Into<Vec<u8>>) {
+        self.value = value.into();
+        self.mailboxes.set_value(&self.run, self.value.clone());
+    }
+
+    /// Waits until the promoted handler has made a [report](crate::Item::report) since the last call, or fails. As at
+    /// a leader, only the newest report arrives. Cancel-safe.
+    pub async fn next_report(&mut self) -> Result<Vec<u8>, HandlerError> {
+        if self.promotion.is_some() {
+            return Err("the copy has not been promoted".into());
+        }
+        let mailboxes = self.mailboxes.clone();
+        tokio::select! {
+            biased;
+            failure = self.failed() => Err(failure),
+            mut batch = mailboxes.next_batch() => Ok(batch.swap_remove(0).data),
+        }
     }
 
     /// Waits until the promoted handler calls [`Item::ready`](crate::Item::ready), or fails.
@@ -186,6 +217,34 @@ mod tests {
         assert_eq!(began.elapsed(), SECOND * 2);
         test.stop().await.expect("no failure");
         assert_eq!(began.elapsed(), SECOND * 3);
+    }
+
+    /// Reports each value after a second.
+    async fn echo(copy: ItemCopy) -> Result<(), HandlerError> {
+        let (item, mut value) = (copy.ownership().await?, Vec::new());
+        loop {
+            value = item.next_value(&value).await;
+            sleep(SECOND).await;
+            item.report("replaced")?;
+            item.report(value.clone())?;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_handler_gets_values_and_the_test_its_newest_report() {
+        let mut test = HandlerTest::start("k", "p", 1, echo);
+        test.set_value("first");
+        test.next_report().await.expect_err("not promoted");
+        test.promote(7);
+        assert_eq!(test.next_report().await.expect("a report"), b"first");
+        test.set_value("first");
+        let repeated = tokio::time::timeout(SECOND * 5, test.next_report()).await;
+        repeated.expect_err("the value is the same");
+        test.set_value("");
+        assert_eq!(test.next_report().await.expect("a report"), b"");
+        test.set_value([0; 257]);
+        let error = test.next_report().await.expect_err("too long");
+        assert!(error.to_string().contains("at most 256"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! The item that a pool worker's handler gets, and through which it reports that it is loading or ready.
+//! The item that a pool worker's handler gets, and through which it reports to the leader.
 
 use std::time::Duration;
 
@@ -6,6 +6,9 @@ use quorate_api::v1;
 use quorate_api::v1::run_report::State;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+
+use super::mailbox::Mailbox;
+use crate::error::Error;
 
 /// A handler that has run this long without a word is ready. An error before then counts as a failure to start.
 const READY_AFTER: Duration = Duration::from_secs(1);
@@ -22,6 +25,7 @@ pub struct Item {
     pub weight: u64,
     /// The fencing token, which is higher than that of every earlier owner of this key.
     pub token: u64,
+    mailbox: Mailbox,
     is_ready: watch::Sender<bool>,
     /// Its receivers are the guards.
     is_cancelled: watch::Sender<bool>,
@@ -48,6 +52,7 @@ impl ItemGuard {
 impl Item {
     pub(super) fn new(
         order: v1::RunOrder,
+        mailbox: Mailbox,
         is_ready: watch::Sender<bool>,
         is_cancelled: watch::Sender<bool>,
     ) -> Self {
@@ -55,7 +60,8 @@ impl Item {
             key: order.key,
             payload: order.payload,
             weight: order.weight,
-            token: order.token,
+            token: mailbox.token(),
+            mailbox,
             is_ready,
             is_cancelled,
         }
@@ -88,6 +94,43 @@ impl Item {
     /// unless the item comes from [`ItemCopy::ownership`](crate::ItemCopy::ownership).
     pub fn ready(&self) {
         self.is_ready.send_replace(true);
+    }
+
+    /// Tells the leader's program something about the item, such as its position. This is no write: the leader keeps
+    /// only the newest report, in memory, and only while this handler owns the item.
+    ///
+    /// Calls never wait, and any thread can make them at any rate. The worker sends the newest report about five times
+    /// a second, and again to each new leader. So report a state, not an event. The last reports of a handler that
+    /// ends may not arrive, and a leader of 0.9.0 gets none.
+    ///
+    /// It fails with [`Error::Invalid`] if `data` has more than 256 bytes.
+    pub fn report(&self, data: impl Into<Vec<u8>>) -> Result<(), Error> {
+        self.mailbox.report(data.into())
+    }
+
+    /// The value that the leader's program has set on the item, or an empty one. Unlike the payload, it changes while
+    /// the handler runs. A new owner has it from the start.
+    #[must_use]
+    pub fn value(&self) -> Vec<u8> {
+        self.mailbox.value()
+    }
+
+    /// Waits until the [value](Self::value) differs from `seen`, and returns it. Values in between may be skipped.
+    /// A cancellation does not end the wait, so a spawned task must also watch its [guard](Self::guard). Cancel-safe.
+    ///
+    /// ```no_run
+    /// # async fn flush() {}
+    /// # async fn example(item: quorate_client::Item) -> Result<(), quorate_client::HandlerError> {
+    /// let mut barrier = Vec::new();
+    /// loop {
+    ///     barrier = item.next_value(&barrier).await;
+    ///     flush().await;
+    ///     item.report(barrier.clone())?;
+    /// }
+    /// # }
+    /// ```
+    pub async fn next_value(&self, seen: &[u8]) -> Vec<u8> {
+        self.mailbox.next_value(seen).await
     }
 }
 

@@ -8,6 +8,7 @@ mod deadline;
 mod driver;
 mod handler_test;
 mod item;
+mod mailbox;
 mod monitor;
 mod opener;
 mod runs;
@@ -34,6 +35,7 @@ use deadline::DEADLINE_HEADER;
 use driver::{Driver, Goal};
 pub use handler_test::HandlerTest;
 pub use item::{Item, ItemGuard};
+use mailbox::REPORTS_AND_VALUES_HEADER;
 pub use monitor::{PoolWorkerMonitor, PoolWorkerState};
 use opener::{PREPARES_HEADER, REPORTS_TAKEOVER_HEADER};
 use runs::{Handler, Runs};
@@ -68,6 +70,7 @@ impl Worker {
         let process = client.handle.core().topology.next_worker_process();
         metadata.insert("quorate-process", process.into());
         metadata.insert(DEADLINE_HEADER, MetadataValue::from_static("1"));
+        metadata.insert(REPORTS_AND_VALUES_HEADER, MetadataValue::from_static("1"));
         PoolWorkerBuilder {
             handle: client.handle.clone(),
             open,
@@ -266,6 +269,7 @@ impl PoolWorkerBuilder {
             goal: goal.subscribe(),
             joined: joined_sender,
             requests: None,
+            may_send_batch: false,
             cancelled: None,
         };
         PoolWorker {

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use super::copy::{CopyHandler, ItemCopy, run_copy};
 use super::deadline::{has_passed, run_unless};
 use super::item::{Item, report_until_ready};
+use super::mailbox::{Mailbox, Mailboxes};
 use super::monitor::RunId;
 use super::tasks::Tasks;
 use crate::error::Error;
@@ -53,7 +54,8 @@ pub(super) struct Runs {
     handler: Handler,
     table: BTreeMap<RunId, v1::RunReport>,
     /// The live copies. Each gets its token through its channel.
-    copies: BTreeMap<RunId, oneshot::Sender<u64>>,
+    copies: BTreeMap<RunId, oneshot::Sender<Mailbox>>,
+    mailboxes: Mailboxes,
     tasks: Tasks,
     state_sender: mpsc::UnboundedSender<(RunId, State)>,
     states: mpsc::UnboundedReceiver<(RunId, State)>,
@@ -69,6 +71,7 @@ impl Runs {
             handler,
             table: BTreeMap::new(),
             copies: BTreeMap::new(),
+            mailboxes: Mailboxes::default(),
             tasks,
             state_sender,
             states,
@@ -99,6 +102,10 @@ impl Runs {
         confirmation.into_iter().chain(others.cloned())
     }
 
+    pub(super) fn mailboxes(&self) -> &Mailboxes {
+        &self.mailboxes
+    }
+
     pub(super) fn running(&self) -> usize {
         self.tasks.running()
     }
@@ -114,9 +121,14 @@ impl Runs {
         }
         if action == Action::Forget {
             self.table.remove(&id);
+            self.mailboxes.close(&id);
         }
         let state = match action {
             Action::Forget => return None,
+            Action::SetValue => {
+                self.mailboxes.set_value(&id, order.value);
+                return None;
+            }
             _ if self.table.contains_key(&id) => return None,
             // A forgotten run that is still stopping.
             _ if self.tasks.is_live(&id) => State::Started,
@@ -156,11 +168,11 @@ impl Runs {
                 self.copies.insert(id.clone(), promoter);
                 self.spawn_copy(handler, order, promotion);
             }
-            CopyAction::Promote if self.promote(&copy, id) => {}
+            CopyAction::Promote if self.promote(&copy, id, &order.value) => {}
             CopyAction::Promote => {
                 // The token is sent first, or the task could report the run as ready when it is only prepared.
                 let (promoter, promotion) = oneshot::channel();
-                let _ = promoter.send(id.1);
+                let _ = promoter.send(self.mailboxes.open(id.clone(), order.value.clone()));
                 self.spawn_copy(handler, order, promotion);
             }
         }
@@ -168,12 +180,13 @@ impl Runs {
     }
 
     /// Returns whether the copy still worked, and has become the run.
-    fn promote(&mut self, copy: &RunId, run: &RunId) -> bool {
+    fn promote(&mut self, copy: &RunId, run: &RunId, value: &[u8]) -> bool {
+        let mailbox = self.mailboxes.open(run.clone(), value.to_vec());
         let is_promoted = self.tasks.is_working(copy)
             && self
                 .copies
                 .remove(copy)
-                .is_some_and(|promoter| promoter.send(run.1).is_ok());
+                .is_some_and(|promoter| promoter.send(mailbox).is_ok());
         if is_promoted {
             self.table.remove(copy);
             self.tasks.rename(copy, run.clone());
@@ -181,7 +194,12 @@ impl Runs {
         is_promoted
     }
 
-    fn spawn_copy(&mut self, handler: CopyHandler, order: v1::RunOrder, promotion: oneshot::Receiver<u64>) {
+    fn spawn_copy(
+        &mut self,
+        handler: CopyHandler,
+        order: v1::RunOrder,
+        promotion: oneshot::Receiver<Mailbox>,
+    ) {
         let (id, older) = (
             (order.key.clone(), order.token),
             self.tasks.cancel_key(&order.key),
@@ -198,12 +216,13 @@ impl Runs {
         });
     }
 
-    fn spawn(&mut self, handler: ItemHandler, id: RunId, order: v1::RunOrder) {
+    fn spawn(&mut self, handler: ItemHandler, id: RunId, mut order: v1::RunOrder) {
         let deadline = self.deadline.subscribe();
         let (states, own_id) = (self.state_sender.clone(), id.clone());
         let (is_ready, readiness) = watch::channel(false);
         let (is_cancelled, mut renewals) = (watch::Sender::new(false), deadline.clone());
-        let item = Item::new(order, is_ready.clone(), is_cancelled.clone());
+        let mailbox = self.mailboxes.open(id.clone(), std::mem::take(&mut order.value));
+        let item = Item::new(order, mailbox, is_ready.clone(), is_cancelled.clone());
         let guarded = run_unless(move || has_passed(*deadline.borrow()), async move {
             if let Err(error) = handler(item).await {
                 return error.to_string();
@@ -239,6 +258,7 @@ impl Runs {
     async fn stop_all(&mut self, gives_up: bool) -> Result<(), Error> {
         self.table.clear();
         self.copies.clear();
+        self.mailboxes.close_all();
         self.tasks.stop_all(gives_up).await
     }
 
@@ -282,6 +302,7 @@ impl Runs {
 
     fn on_ended(&mut self, id: &RunId, error: Option<String>) -> Option<v1::RunReport> {
         self.copies.remove(id);
+        self.mailboxes.close(id);
         let report = self.table.get_mut(id)?;
         match error {
             Some(mut error) => {
