@@ -89,7 +89,7 @@ async fn start_worker(cluster: &TestCluster, pool: &str, name: &str, ttl_ms: u64
                 // An order about a copy has no action.
                 run_order::Action::Run | run_order::Action::Unspecified => run_report::State::Ready,
                 run_order::Action::Stop => run_report::State::Stopped,
-                run_order::Action::Forget => continue,
+                run_order::Action::Forget | run_order::Action::SetValue => continue,
             };
             send(join_pool_request::Kind::Report(v1::RunReport {
                 state: state.into(),

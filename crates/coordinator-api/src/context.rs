@@ -14,6 +14,7 @@ use quorate_api::v1;
 use quorate_host::request::{Fact, note};
 use quorate_machine::{Reply, StateImage};
 use quorate_replica::{Leadership, Replica};
+use quorate_types::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -124,6 +125,19 @@ impl ServiceContext {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Waits until this replica leads in another term than `term`. Never returns for `None`.
+    pub(crate) async fn wait_for_reelection(&self, term: Option<Term>) {
+        if let Some(term) = term {
+            let mut leadership = self.leadership.clone();
+            let is_reelected = |state: &Leadership| state.serving && state.term != term;
+            // Without the box, each idle stream would have room for this wait.
+            if Box::pin(leadership.wait_for(is_reelected)).await.is_ok() {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Waits until another replica leads or this one is about to stop. Returns the status that ends a stream.

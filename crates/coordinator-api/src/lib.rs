@@ -5,6 +5,7 @@
 //!
 //! - `service` has the gRPC handlers.
 //! - `session` serves the streams of workers.
+//! - `reports` keeps what the owners of items report.
 //! - `routes` keeps the routing tables of pools.
 //! - `context` runs reads and writes on the leader, and redirects clients to it.
 //! - `status` maps errors to gRPC statuses.
@@ -18,6 +19,7 @@ pub mod in_process;
 mod limits;
 mod permission;
 mod permission_check;
+mod reports;
 pub mod revocable;
 mod routes;
 mod service;
@@ -28,5 +30,6 @@ pub use auth::{AuthError, Authorizer};
 pub use convert::labels::worker_labels;
 pub use deadline::for_call as call_deadline;
 pub use permission::Permission;
+pub use reports::{Report, Reports};
 pub use service::start;
 pub use status::{redirect, unauthorized, unavailable};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use quorate_coordinator_api::Reports;
 use quorate_host::{BoxFuture, Clock};
 use quorate_server::ProgramHooks;
 use tokio::runtime::Handle;
@@ -92,6 +93,7 @@ impl Application {
     pub(crate) fn start(
         self,
         store: KeyStore,
+        reports: Arc<Reports>,
         authorizer: Arc<EtcdAuthorizer>,
         clock: Arc<dyn Clock>,
         program: &Handle,
@@ -102,6 +104,7 @@ impl Application {
             store: store.clone(),
             views,
             pipeline: Arc::default(),
+            reports,
             transaction_budget: self.transaction_budget,
             runtime: Handle::current(),
         };

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use quorate_coordinator_api::Reports;
 use quorate_kv::KvTxn;
 use quorate_machine::{Command, Outcome};
 use quorate_replica::{Leadership, Unavailable};
@@ -37,6 +38,7 @@ pub(crate) struct LeaderContext {
     /// The revision that each view has reached.
     pub(crate) views: Arc<[watch::Receiver<u64>]>,
     pub(crate) pipeline: Arc<Mutex<Pipeline>>,
+    pub(crate) reports: Arc<Reports>,
     /// What the program has set.
     pub(crate) transaction_budget: Option<Duration>,
     /// A runtime of the replica.
@@ -136,6 +138,10 @@ impl LeaderGuard {
     /// Only for the holder of the turn.
     pub(crate) fn pipeline(&self) -> MutexGuard<'_, Pipeline> {
         self.context.pipeline.lock()
+    }
+
+    pub(crate) fn kept_reports(&self) -> &Reports {
+        &self.context.reports
     }
 
     pub(crate) fn origin(&self) -> &Arc<Origin> {

@@ -149,6 +149,7 @@ mod leader_guard;
 mod leader_ids;
 mod leader_items;
 mod leader_pools;
+mod leader_reports;
 mod leader_run;
 mod leader_task;
 mod leader_transact;
@@ -177,6 +178,7 @@ pub use coordinator::{Builder, Coordinator};
 pub use error::StartError;
 pub use leader_guard::{LeaderGuard, NotLeading};
 pub use leader_items::ItemSpec;
+pub use leader_reports::ReportWatch;
 pub use leader_task::TaskError;
 pub use program::Program;
 pub use program::local_cluster::{LocalCluster, LocalClusterBuilder};
@@ -198,6 +200,7 @@ pub use testing::coordinator::TestCoordinator;
 
 // What the guides, the examples and the documented methods need from other crates.
 pub use quorate_client::v1::{PoolItem, PoolPolicy};
+pub use quorate_coordinator_api::Report;
 pub use quorate_etcd::{EtcdVersion, LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_replica::{

@@ -314,10 +314,12 @@ impl StartOptions {
         let hashing_runtime = Handle::current();
         let mut context = None;
         let services = |lifecycle: &Lifecycle, routes| {
+            let reports = Arc::default();
             let mut services = quorate_coordinator_api::start(
                 replica.clone(),
                 authorizer.clone(),
                 requests,
+                Arc::clone(&reports),
                 lifecycle,
                 routes,
             );
@@ -341,6 +343,7 @@ impl StartOptions {
             };
             let (started, routes) = self.application.start(
                 store,
+                reports,
                 Arc::new(authorizer.for_program()),
                 self.clock,
                 &program,

@@ -8,7 +8,7 @@ use quorate_coordinator::{
 };
 use quorate_machine::{CheckedTxn, Command};
 use quorate_state::truncated;
-use quorate_types::limits::NAME_BYTES_MAX;
+use quorate_types::limits::{ITEM_REPORT_BYTES_MAX, ITEM_REPORTS_PER_BATCH_MAX, NAME_BYTES_MAX};
 
 use super::proto::IntoProto;
 use super::read::{impl_reads, name_lengths};
@@ -120,6 +120,24 @@ pub(crate) fn check_report(report: &v1::RunReport) -> Result<(), Malformed> {
     check_size("report.key", report.key.len(), NAME_BYTES_MAX)
 }
 
+pub(crate) fn check_item_reports(batch: &v1::ItemReports) -> Result<(), Malformed> {
+    if batch.reports.len() > ITEM_REPORTS_PER_BATCH_MAX {
+        return Err(Malformed::new(
+            "item_reports.reports",
+            format!("has more than {ITEM_REPORTS_PER_BATCH_MAX} entries"),
+        ));
+    }
+    for report in &batch.reports {
+        check_size("item_reports.reports.key", report.key.len(), NAME_BYTES_MAX)?;
+        check_size(
+            "item_reports.reports.data",
+            report.data.len(),
+            ITEM_REPORT_BYTES_MAX,
+        )?;
+    }
+    Ok(())
+}
+
 fn info(pool: &PoolView) -> v1::PoolInfo {
     let summary = pool.summary();
     v1::PoolInfo {
@@ -172,6 +190,9 @@ fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
         token,
         failures: stored.failures,
         error,
+        deleted: stored.retired,
+        value: work.map(|work| pool.item_value(work)).unwrap_or_default().into(),
+        report_age_ms: None,
     }
 }
 

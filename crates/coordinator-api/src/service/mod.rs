@@ -41,6 +41,7 @@ use tower::util::{MapRequestLayer, MapResponseLayer};
 use crate::auth::Authorizer;
 use crate::context::ServiceContext;
 use crate::limits::PROBE_BYTES_MAX;
+use crate::reports::Reports;
 use crate::session::crashes::CrashDetector;
 use crate::session::registry::StreamRegistry;
 use crate::status;
@@ -51,6 +52,7 @@ pub fn start(
     replica: Replica,
     authorizer: Arc<dyn Authorizer>,
     requests: Arc<RequestLog>,
+    reports: Arc<Reports>,
     lifecycle: &Lifecycle,
     routes: Routes,
 ) -> Services {
@@ -83,6 +85,7 @@ pub fn start(
     let pool_health = pool_health::PoolHealth(context.clone());
     let pool_items = pool_items::PoolItems(context.clone());
     let pools = pools::Pools {
+        reports,
         context: context.clone(),
         registry: Arc::clone(&registry),
         crashes: Arc::clone(&crashes),

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use quorate_api::v1;
-use quorate_coordinator::{CoordinatorReply, POOL_WORKER_KIND, PoolChange, WorkCommand, WorkReply};
+use quorate_coordinator::{CoordinatorReply, POOL_WORKER_KIND, PoolChange, PoolView, WorkCommand, WorkReply};
 use quorate_host::Connection;
 use quorate_machine::Reply;
+use quorate_server::status_message::millis;
 use quorate_state::truncated;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -13,9 +14,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::handler::{ResponseStream, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::pool::proposal;
+use crate::convert::read::Read;
 use crate::convert::write::request_id;
 use crate::convert::{Malformed, WorkerLookupError, labels};
 use crate::permission_check::PermissionCheck;
+use crate::reports::Reports;
 use crate::session::crashes::CrashDetector;
 use crate::session::order_window::OrderWindow;
 use crate::session::pool_stream::PoolStream;
@@ -27,6 +30,7 @@ pub(super) struct Pools {
     pub(super) context: ServiceContext,
     pub(super) registry: Arc<StreamRegistry>,
     pub(super) crashes: Arc<CrashDetector>,
+    pub(super) reports: Arc<Reports>,
 }
 
 impl Pools {
@@ -41,6 +45,16 @@ impl Pools {
         proposal.request_id = request_id(id).map_err(status::malformed)?;
         self.context.propose(&proposal, deadline).await
     }
+
+    fn add_report_ages(&self, pool: &PoolView, items: &mut [v1::PoolItem]) {
+        let term = self.context.leadership().term;
+        for item in items {
+            let is_owned =
+                || pool.work_of(&item.key).and_then(|work| pool.owner_token(work)) == Some(item.token);
+            let report = self.reports.get(term, pool.name(), &item.key, item.token);
+            item.report_age_ms = report.filter(|_| is_owned()).map(|report| millis(report.age()));
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -53,21 +67,21 @@ impl v1::pools_server::Pools for Pools {
     ) -> RpcResult<Self::JoinPoolStream> {
         self.context.require_user(request.metadata()).await?;
         let labels = labels::capacities(request.metadata());
+        let has_header = |name: &str| request.metadata().get(name).is_some_and(|value| value == "1");
         let stream = PoolStream {
             labels: labels.map_err(|rule| status::malformed(Malformed::new("labels", rule)))?,
             zone: labels::zone(request.metadata())
                 .map_err(|rule| status::malformed(Malformed::new("zone", rule)))?,
             window: OrderWindow::from_headers(request.metadata()).map_err(status::malformed)?,
-            takes_digest: request
-                .metadata()
-                .get("quorate-digest")
-                .is_some_and(|value| value == "1"),
+            takes_digest: has_header("quorate-digest"),
+            has_reports_and_values: has_header("quorate-reports-and-values"),
             connection: request.extensions().get::<Connection>().cloned(),
             permission: PermissionCheck::of(&request),
             requests: Requests::new(request.into_inner()),
             context: self.context.clone(),
             registry: Arc::clone(&self.registry),
             crashes: Arc::clone(&self.crashes),
+            reports: Arc::clone(&self.reports),
         };
         Ok(Response::new(Box::pin(stream.responses())))
     }
@@ -121,7 +135,15 @@ impl v1::pools_server::Pools for Pools {
         self.context
             .require_pool_user(&request, &request.get_ref().pool)
             .await?;
-        self.context.read(request).await
+        let deadline = deadline::for_call(request.metadata());
+        let query = request.into_inner();
+        query.check().map_err(status::malformed)?;
+        let image = self.context.image(deadline).await?;
+        let mut page = query.response(&image).map_err(status::rejected)?;
+        if let Some(pool) = image.pool(&query.pool) {
+            self.add_report_ages(&pool, &mut page.items);
+        }
+        Ok(Response::new(page))
     }
 
     async fn list_pool_workers(

@@ -1,6 +1,7 @@
 //! The streams of worker sessions: keepalives, reports, and updates of assignments and segment maps.
 
 pub(crate) mod crashes;
+mod item_reports;
 mod lifecycle;
 mod notifier;
 pub(crate) mod order_window;

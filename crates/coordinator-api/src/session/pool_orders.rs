@@ -28,6 +28,9 @@ pub(super) struct PoolOrders {
     pub(super) window: OrderWindow,
     pub(super) session: Session,
     changed: BTreeSet<WorkItemId>,
+    takes_values: bool,
+    /// The items whose values the worker may lack.
+    changed_values: BTreeSet<WorkItemId>,
     /// The items that are ready by the state, but that the worker has not reported on this stream.
     unconfirmed: BTreeSet<WorkItemId>,
     /// Whether a report has arrived since the last keepalive.
@@ -63,6 +66,8 @@ impl PoolOrders {
             unconfirmed_copies: pool.copies(session.worker_or_session_id()).collect(),
             session,
             changed: BTreeSet::new(),
+            takes_values: false,
+            changed_values: BTreeSet::new(),
             unconfirmed,
             is_reporting: true,
             ended: Vec::new(),
@@ -75,6 +80,10 @@ impl PoolOrders {
 
     pub(super) fn with_window(self, window: OrderWindow) -> Self {
         Self { window, ..self }
+    }
+
+    pub(super) fn with_values(self, takes_values: bool) -> Self {
+        Self { takes_values, ..self }
     }
 
     /// The runs and copies that are ready by the state, each with its token.
@@ -147,10 +156,17 @@ impl PoolOrders {
             let all = pool.assignments(self.session.worker_or_session_id());
             let pending = all.filter(|assignment| assignment.is_pending(self.session.epoch));
             self.changed.extend(pending.map(|assignment| assignment.work));
+            if self.takes_values {
+                let all = pool.assignments(id).map(|assignment| assignment.work);
+                self.changed_values
+                    .extend(all.filter(|work| pool.has_had_value(*work)));
+            }
         }
         for change in update.changes {
-            if let WorkerUpdate::Assignment(work) = change {
-                self.changed.insert(work);
+            match change {
+                WorkerUpdate::Assignment(work) => _ = self.changed.insert(work),
+                WorkerUpdate::Value(work) if self.takes_values => _ = self.changed_values.insert(work),
+                _ => {}
             }
         }
     }
@@ -234,7 +250,8 @@ impl PoolOrders {
     }
 
     fn has_orders(&self) -> bool {
-        self.may_send() && (!self.changed.is_empty() || !self.ended.is_empty() || self.may_be_drained)
+        let has_changes = !self.changed.is_empty() || !self.changed_values.is_empty();
+        self.may_send() && (has_changes || !self.ended.is_empty() || self.may_be_drained)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -280,6 +297,9 @@ impl PoolOrders {
             );
             return order.map(ResponseKind::Order);
         }
+        if let Some(work) = self.changed_values.pop_first() {
+            return self.value_order(pool, work).map(ResponseKind::Order);
+        }
         self.may_be_drained = false;
         (pool.items_to_drain(self.session.worker_or_session_id()) == Some(0))
             .then_some(ResponseKind::Drained(v1::PoolSessionDrained {}))
@@ -315,10 +335,28 @@ impl PoolOrders {
             }
             None => (Action::Run, payload),
         };
+        let has_value = self.takes_values && run.is_some();
         Some(v1::RunOrder {
             payload,
             weight,
+            value: if has_value {
+                pool.item_value(work).into()
+            } else {
+                Vec::new()
+            },
             ..order(action, key, token)
+        })
+    }
+
+    /// A former owner gets no value: it may be that of a new item with the same key.
+    fn value_order(&self, pool: &PoolView, work: WorkItemId) -> Option<v1::RunOrder> {
+        let token = pool.token(&self.session, work)?;
+        if pool.owner_token(work) != Some(token) {
+            return None;
+        }
+        Some(v1::RunOrder {
+            value: pool.item_value(work).into(),
+            ..order(Action::SetValue, pool.key_of(work)?, token)
         })
     }
 }

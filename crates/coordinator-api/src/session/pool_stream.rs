@@ -7,6 +7,7 @@ use futures_util::{Stream, stream};
 use quorate_api::v1;
 use quorate_api::v1::join_pool_request::Kind as RequestKind;
 use quorate_api::v1::join_pool_response::Kind as ResponseKind;
+use quorate_api::v1::run_order::Action;
 use quorate_api::v1::session_closed::Why;
 use quorate_coordinator::{CoordinatorReply, LeaseId, POOL_WORKER_KIND, PoolChange, PoolView, WorkCommand};
 use quorate_host::Connection;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 use super::crashes::CrashDetector;
+use super::item_reports::ItemReports;
 use super::lifecycle::{
     ATTEMPT_TIMEOUT, FIRST_REQUEST_TIMEOUT, SessionGuard, StreamEnd, close, closed, leader_changed, renew,
     shutdown_message,
@@ -32,6 +34,7 @@ use crate::context::ServiceContext;
 use crate::convert::session::OpenRequest;
 use crate::convert::{Malformed, pool};
 use crate::permission_check::PermissionCheck;
+use crate::reports::Reports;
 use crate::status;
 
 /// So many orders or commits may follow a keepalive before the next request is read. On a busy leader, the next
@@ -46,16 +49,19 @@ pub(crate) struct PoolStream {
     pub(crate) requests: Requests<v1::JoinPoolRequest>,
     pub(crate) window: OrderWindow,
     pub(crate) takes_digest: bool,
+    pub(crate) has_reports_and_values: bool,
     pub(crate) connection: Option<Connection>,
     pub(crate) context: ServiceContext,
     pub(crate) registry: Arc<StreamRegistry>,
     pub(crate) crashes: Arc<CrashDetector>,
+    pub(crate) reports: Arc<Reports>,
 }
 
 struct Joined {
     guard: SessionGuard,
     updates: Subscription,
     orders: PoolOrders,
+    item_reports: ItemReports,
     probes: Probes,
     /// Responses that are sent before all others: `opened` after the digest, or further `kept_alive`s.
     queued: Vec<ResponseKind>,
@@ -95,9 +101,12 @@ impl PoolStream {
         if let Some(response) = joined.queued.pop() {
             return Ok(response);
         }
+        let term_of_reports = joined.item_reports.term();
         tokio::select! {
             biased;
             hint = context.wait_for_other_leader() => Err(Ok(leader_changed(Some(hint)))),
+            // Reports count only in their term, and the worker sends them again on a new stream.
+            () = context.wait_for_reelection(term_of_reports) => Err(Ok(leader_changed(None))),
             () = context.shutdown_token().cancelled() => Err(Ok(shutdown_message(&context))),
             response = self.serve(joined) => response,
         }
@@ -137,6 +146,12 @@ impl PoolStream {
                 .subscribe(session.worker_or_session_id(), Revision(0), pool.revision())
                 .map_err(Err)?
                 .without_revisions(),
+            item_reports: ItemReports::new(
+                Arc::clone(&self.reports),
+                &pool,
+                registration.stream_id,
+                self.has_reports_and_values,
+            ),
             probes: registration.accept_probes(),
             guard: SessionGuard {
                 registration,
@@ -146,7 +161,9 @@ impl PoolStream {
                 crashes: Arc::clone(&self.crashes),
                 ended_cleanly: false,
             },
-            orders: PoolOrders::new(&pool, session).with_window(self.window),
+            orders: PoolOrders::new(&pool, session)
+                .with_window(self.window)
+                .with_values(self.has_reports_and_values),
         });
         let opened = v1::SessionOpened {
             session_id: id.0,
@@ -239,6 +256,7 @@ impl PoolStream {
 
     async fn serve(&mut self, joined: &mut Joined) -> Result<ResponseKind, StreamEnd> {
         let (id, epoch) = (joined.orders.session.id, joined.orders.session.epoch);
+        let context = self.context.clone();
         loop {
             consume_budget().await;
             if self.requests.is_committing() {
@@ -262,12 +280,17 @@ impl PoolStream {
                     joined.orders.window.on_sent();
                     return Ok(ResponseKind::Order(probe));
                 }
+                permit = joined.item_reports.next_permit(|| context.leadership().term) => {
+                    return Ok(ResponseKind::ItemReportsWanted(permit));
+                }
                 request = self.receive(), if may_read && !joined.orders.is_full() => Some(request?),
                 () = joined.updates.changed() => None,
                 () = std::future::ready(()), if !joined.orders.is_idle() => None,
             };
             if let Some(update) = joined.updates.take() {
-                joined.orders.on_update(&self.pool(id)?, update);
+                let pool = self.pool(id)?;
+                joined.item_reports.on_update(&pool, &update);
+                joined.orders.on_update(&pool, update);
             }
             let response = if let Some(request) = request {
                 self.on_request(joined, request).await?
@@ -286,7 +309,11 @@ impl PoolStream {
                 )?;
                 None
             } else {
-                joined.orders.next(&self.pool(id)?)
+                let next = joined.orders.next(&self.pool(id)?);
+                // A stream that replaces this one may read an older state, and its values would follow these.
+                let may_set_values =
+                    || !self.has_reports_and_values || joined.guard.registration.is_current();
+                next.filter(|response| !sets_value(response) || may_set_values())
             };
             if let Some(response) = response {
                 if matches!(response, ResponseKind::Order(_)) {
@@ -332,6 +359,18 @@ impl PoolStream {
                 if let Some(work) = joined.orders.on_report(&pool, report) {
                     // This fails only while the replica stops, which ends the stream.
                     let _ = self.context.replica().record_progress(worker, [work]);
+                }
+                Ok(None)
+            }
+            RequestKind::ItemReports(batch) => {
+                let pool = self.pool(id)?;
+                joined
+                    .item_reports
+                    .admit(&pool, session, &batch)
+                    .map_err(malformed)?;
+                // A stream that was replaced may deliver older reports than its replacement did.
+                if joined.guard.registration.is_current() {
+                    joined.item_reports.keep(&pool, session, batch);
                 }
                 Ok(None)
             }
@@ -402,6 +441,10 @@ impl PoolStream {
 
 fn is_keepalive(request: &v1::JoinPoolRequest) -> bool {
     matches!(request.kind, Some(RequestKind::KeepAlive(_)))
+}
+
+fn sets_value(response: &ResponseKind) -> bool {
+    matches!(response, ResponseKind::Order(order) if !matches!(order.action(), Action::Stop | Action::Forget))
 }
 
 fn fenced() -> StreamEnd {

@@ -66,7 +66,8 @@ pub(crate) struct Registration {
     registry: Arc<StreamRegistry>,
     pub(crate) session: LeaseId,
     pub(crate) epoch: Epoch,
-    stream_id: u64,
+    /// A later stream has a higher one.
+    pub(super) stream_id: u64,
     pub(crate) session_ended: CancellationToken,
 }
 

@@ -95,6 +95,7 @@ impl Worker {
             Action::Stop if order.key.is_empty() => Order::Probe,
             Action::Stop => Order::Stop,
             Action::Forget => Order::Forget,
+            Action::SetValue => panic!("the worker has not asked for values"),
             Action::Unspecified => {
                 let inner = v1::CopyOrder::decode(&order.payload[..]).unwrap();
                 assert_eq!(inner.payload, b"payload");

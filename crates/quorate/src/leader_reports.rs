@@ -1,0 +1,176 @@
+//! Lets the leader read what the owners of a pool's items report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+
+use quorate_coordinator::PoolView;
+use quorate_coordinator_api::Report;
+use quorate_types::Revision;
+use tokio::time::{Instant, sleep_until};
+
+use crate::leader_guard::LeaderGuard;
+use crate::store::error::StoreError;
+use crate::store::snapshot::Snapshot;
+use crate::yielding::yield_before_error;
+
+/// A watch reads all its reports, so it pauses this long between two reads.
+const READ_PAUSE: Duration = Duration::from_millis(100);
+
+/// Follows the reports of the items under a prefix. See [`LeaderGuard::watch_reports`].
+#[derive(Debug)]
+pub struct ReportWatch {
+    leader: LeaderGuard,
+    pool: String,
+    prefix: String,
+    reports: BTreeMap<String, Option<Report>>,
+    /// The token of each item's owner. It has the same keys as `reports`.
+    tokens: BTreeMap<String, Option<u64>>,
+    /// The revision of those tokens, and the pool's id then. `None` before the first read.
+    position: Option<(Revision, Option<u64>)>,
+    next_read: Instant,
+}
+
+impl LeaderGuard {
+    /// Returns the newest [report](quorate_client::Item::report) of every item whose key starts with `prefix`, by key.
+    /// Deleted items are left out.
+    ///
+    /// `None` means unknown: the item has no owner, its owner has not reported to this leader yet, or it is
+    /// disconnected. A former owner's report is never returned.
+    ///
+    /// This reads the replica's memory, and confirms no leadership. The owner may change at any time, so pass the
+    /// report's token to [`require_owner`](crate::Transaction::require_owner) if a write depends on that. To read many
+    /// items often, use [`Self::watch_reports`], which costs less.
+    ///
+    /// It fails with [`StoreError::NotLeader`] once the term is over.
+    pub fn reports(&self, pool: &str, prefix: &str) -> Result<BTreeMap<String, Option<Report>>, StoreError> {
+        let mut watch = self.watch_reports(pool, prefix);
+        watch.read()?;
+        Ok(watch.reports)
+    }
+
+    /// Watches what [`Self::reports`] returns, until the term is over.
+    ///
+    /// ```no_run
+    /// # async fn example(leader: quorate::LeaderGuard) -> Result<(), quorate::StoreError> {
+    /// let is_flushed = |report: &quorate::Report| report.data == "flushed";
+    /// let mut watch = leader.watch_reports("tables", "feed-1/");
+    /// watch.wait_for(|items| items.values().all(|item| item.as_ref().is_some_and(is_flushed))).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn watch_reports(&self, pool: &str, prefix: &str) -> ReportWatch {
+        ReportWatch {
+            leader: self.clone(),
+            pool: pool.to_owned(),
+            prefix: prefix.to_owned(),
+            reports: BTreeMap::new(),
+            tokens: BTreeMap::new(),
+            position: None,
+            next_read: Instant::now(),
+        }
+    }
+}
+
+impl ReportWatch {
+    /// Returns all reports: at once the first time, and then when an item has come or gone, or a report has another
+    /// token or other data. It returns at most every 100 ms, and skips the states in between. Cancel-safe.
+    pub async fn next(&mut self) -> Result<&BTreeMap<String, Option<Report>>, StoreError> {
+        yield_before_error(pin!(self.changed())).await?;
+        Ok(&self.reports)
+    }
+
+    /// Returns all reports as soon as `condition` holds for them, which may be at once. The map is empty if the prefix
+    /// has no items. Cancel-safe.
+    pub async fn wait_for(
+        &mut self,
+        mut condition: impl FnMut(&BTreeMap<String, Option<Report>>) -> bool,
+    ) -> Result<&BTreeMap<String, Option<Report>>, StoreError> {
+        yield_before_error(pin!(self.read_after_pause())).await?;
+        while !condition(&self.reports) {
+            self.changed().await?;
+        }
+        Ok(&self.reports)
+    }
+
+    async fn changed(&mut self) -> Result<(), StoreError> {
+        loop {
+            sleep_until(self.next_read).await;
+            let mut reported = self.leader.kept_reports().changes();
+            if self.read()? {
+                return Ok(());
+            }
+            let (revision, _) = self.position.unwrap_or_default();
+            let state = self.leader.store().replica.watch(revision.next());
+            let mut state = state.map_err(StoreError::unavailable)?;
+            tokio::select! {
+                biased;
+                () = self.leader.lost() => return Err(StoreError::NotLeader),
+                _ = reported.changed() => {}
+                _ = state.next() => {}
+            }
+        }
+    }
+
+    async fn read_after_pause(&mut self) -> Result<bool, StoreError> {
+        sleep_until(self.next_read).await;
+        self.read()
+    }
+
+    /// Returns whether anything but the ages has changed.
+    fn read(&mut self) -> Result<bool, StoreError> {
+        if !self.leader.is_valid() {
+            return Err(StoreError::NotLeader);
+        }
+        let snapshot = self.leader.store().read_local()?;
+        let mut has_changed = self.position.is_none();
+        has_changed |= self.update_items(&snapshot);
+        let (kept, term) = (self.leader.kept_reports(), self.leader.term());
+        for ((key, old), token) in self.reports.iter_mut().zip(self.tokens.values()) {
+            let new = token.and_then(|token| kept.get(term, &self.pool, key, token));
+            has_changed |= old.as_ref().map(content) != new.as_ref().map(content);
+            *old = new;
+        }
+        self.next_read = Instant::now() + READ_PAUSE;
+        Ok(has_changed)
+    }
+
+    /// Returns whether an item has come or gone.
+    fn update_items(&mut self, snapshot: &Snapshot) -> bool {
+        let pool = snapshot.0.pool(&self.pool);
+        let changed = pool.as_ref().and_then(|pool| self.changed_keys(pool));
+        let keys = changed.unwrap_or_else(|| {
+            let listed = pool.iter().flat_map(|pool| pool.items(&self.prefix, None));
+            listed
+                .map(|item| item.key)
+                .chain(self.tokens.keys().cloned())
+                .collect()
+        });
+        self.position = Some((snapshot.0.revision(), pool.as_ref().map(PoolView::id)));
+        let mut has_changed = false;
+        for key in keys {
+            if let Some(pool) = pool.as_ref().filter(|pool| pool.has_item(&key)) {
+                let token = pool.work_of(&key).and_then(|work| pool.owner_token(work));
+                has_changed |= self.tokens.insert(key.clone(), token).is_none();
+                self.reports.entry(key).or_default();
+            } else {
+                has_changed |= self.tokens.remove(&key).is_some();
+                self.reports.remove(&key);
+            }
+        }
+        has_changed
+    }
+
+    /// The keys whose items or owners may have changed since the last read. `None` if the history does not tell.
+    fn changed_keys(&self, pool: &PoolView) -> Option<BTreeSet<String>> {
+        let (revision, _) = self.position.filter(|(_, id)| *id == Some(pool.id()))?;
+        let sets = pool.history(revision.next()).ok()?;
+        let keys = sets.flat_map(|set| pool.rerouted_keys(&set));
+        Some(keys.filter(|key| key.starts_with(&self.prefix)).collect())
+    }
+}
+
+fn content(report: &Report) -> (u64, &[u8]) {
+    (report.token, &report.data)
+}
