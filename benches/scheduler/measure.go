@@ -52,6 +52,8 @@ type system interface {
 	// active returns the node that serves the clients. It fails unless another is ready to take over.
 	active() (*testbed.Node, error)
 	connect(dialer grpc.DialOption) (connection, error)
+	// own makes the client the owner of every shard, until it calls release.
+	own(context.Context, connection) (owned tokens, release func(), err error)
 	// resume brings a frozen node back.
 	resume(*testbed.Node) error
 }
@@ -128,12 +130,17 @@ func (b *bench) round(f fault) (gap time.Duration, err error) {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), roundTimeout)
 	defer cancel()
+	owned, release, err := b.own(ctx, conn)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
 	// The random part spreads the faults over the time between two renewals of the lease.
 	duration := warmUp
 	if f != none {
 		duration += rand.N(time.Second)
 	}
-	p := probe{client: pb.NewSchedulerClient(conn)}
+	p := probe{client: pb.NewSchedulerClient(conn), tokens: owned}
 	if err := p.runFor(ctx, duration); err != nil {
 		return 0, err
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -57,6 +58,15 @@ func (p pair) active() (*testbed.Node, error) {
 
 func (p pair) connect(dialer grpc.DialOption) (connection, error) {
 	return connectToPair(p.etcd, launcher.Endpoints(p.schedulers), dialer)
+}
+
+// own needs no worker, because these schedulers take any token.
+func (p pair) own(context.Context, connection) (tokens, func(), error) {
+	owned := tokens{}
+	for shard := range testbed.Shards {
+		owned[fmt.Sprint(shard)] = 1
+	}
+	return owned, func() {}, nil
 }
 
 // resume restarts the scheduler, which has lost its lease.

@@ -12,9 +12,13 @@ import (
 // A stall that follows the new leader's first responses within this time still counts.
 const afterTakeover = 250 * time.Millisecond
 
+// tokens has the token of each shard's owner.
+type tokens map[string]uint64
+
 // probe submits, claims and finishes jobs, one call at a time, which keeps their number constant.
 type probe struct {
 	client pb.SchedulerClient
+	tokens tokens
 	// The leaders that accepted the job which was last submitted, and the one which was last claimed.
 	leader, claimedFrom uint64
 	responded           time.Time
@@ -45,7 +49,6 @@ func (p *probe) runFor(ctx context.Context, duration time.Duration) error {
 }
 
 func (p *probe) cycle(ctx context.Context) error {
-	const token = 1
 	submitted, err := p.client.Submit(ctx, &pb.SubmitRequest{Payload: payload})
 	if err != nil {
 		return err
@@ -55,7 +58,9 @@ func (p *probe) cycle(ctx context.Context) error {
 	if p.leader, number, err = parseID(submitted.Id); err != nil {
 		return err
 	}
-	job, err := p.client.Claim(ctx, &pb.ClaimRequest{Shard: fmt.Sprint(number % testbed.Shards), Token: token})
+	shard := fmt.Sprint(number % testbed.Shards)
+	token := p.tokens[shard]
+	job, err := p.client.Claim(ctx, &pb.ClaimRequest{Shard: shard, Token: token})
 	if err != nil {
 		return err
 	}

@@ -107,6 +107,8 @@ func (w *worker) runJob(ctx context.Context, run check.Run) {
 	job, err := w.scheduler.Claim(ctx, &pb.ClaimRequest{Shard: run.Shard, Token: run.Token})
 	if err != nil && ctx.Err() != nil {
 		w.journal.add(check.Event{Kind: check.ClaimCancelled, Run: run})
+	} else if status.Code(err) == codes.FailedPrecondition {
+		w.journal.add(check.Event{Kind: check.ClaimRejected, Run: run})
 	} else if err != nil {
 		w.journal.add(check.Event{Kind: check.CallFailed, Run: run, Error: "Claim: " + err.Error()})
 	}

@@ -46,7 +46,6 @@ class Balancer:
         (cluster.directory / "balancer.pem").write_text(Path(cert).read_text() + Path(key).read_text())
         self._port = secure if terminates_tls else plain
         self.variables = {"QUORATE_SEEDS": f"{HOST}:{self._port}"} | ({"QUORATE_TLS_CA": cert} if terminates_tls else {})
-        self.plain_seeds = f"QUORATE_SEEDS={HOST}:{plain}"
         changes = {f"10.0.0.{number}:2379": address for number, address in enumerate(cluster.addresses.values(), 1)}
         changes |= {
             "bind :2379": f"bind {HOST}:{plain}",

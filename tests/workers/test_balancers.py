@@ -93,8 +93,7 @@ def test_reloads_restarts_and_a_kill_lose_nothing(built, tmp_path, file, securit
         Clients(built, cluster, balancer.variables) as clients,
     ):
         cluster.wait_until_whole()
-        # The example's Rust client has no TLS.
-        clients.spawn("rust", "env", balancer.plain_seeds, built("scheduler"), "worker", "rust")
+        clients.spawn("rust", built("scheduler"), "worker", "rust")
         clients.spawn("python", sys.executable, HERE.parents[1] / "examples/scheduler/python/worker.py", "python")
         clients.spawn("go", built("scheduler-go-worker"), "go")
         clients.start_workers()
@@ -104,7 +103,7 @@ def test_reloads_restarts_and_a_kill_lose_nothing(built, tmp_path, file, securit
         loop = 'n=0; until [ -e "$1" ]; do n=$((n+1)); "$0" submit job-rust-$n; echo job-rust-$n; sleep 0.2; done'
         submitters = [
             clients.spawn("from-python", sys.executable, HERE / "submitter.py", tmp_path / "done"),
-            clients.spawn("from-rust", "env", balancer.plain_seeds, "sh", "-ec", loop, built("scheduler"), tmp_path / "done"),
+            clients.spawn("from-rust", "sh", "-ec", loop, built("scheduler"), tmp_path / "done"),
         ]
         wait_for(lambda: jobs("from-python") and jobs("from-rust"))
 

@@ -88,8 +88,9 @@ impl Scheduler for Service {
         // The view lacks the claims that are in flight, so it only suggests jobs, and `tx` decides.
         let candidates = self.queues.read(|queues| queues.oldest(&shard, token)).await;
         call.transact(|tx| {
+            tx.require_owner(POOL, &shard, token);
             for id in &candidates {
-                if let Some(mut job) = tx.get(JOBS, id)?.filter(|job| job.owner < token) {
+                if let Some(mut job) = tx.get(JOBS, id)?.filter(|job| job.owner != token) {
                     (job.owner, job.leader) = (token, call.leader().token());
                     tx.put(JOBS, id, &job);
                     let (id, payload) = (id.clone(), job.payload);

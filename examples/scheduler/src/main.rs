@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use quorate::{LocalCluster, Program, TaskError};
-use quorate_client::{Client, Credentials};
+use quorate_client::Client;
 
 use proto::SubmitRequest;
 use proto::scheduler_client::SchedulerClient;
@@ -34,19 +34,13 @@ fn main() -> Result<(), TaskError> {
     let runtime = tokio::runtime::Runtime::new;
     match Command::parse() {
         Command::Replica(program) => program.run(leader::configure),
-        Command::Worker { name } => runtime()?.block_on(async { worker::run(client()?, &name).await }),
-        Command::Submit { payload } => runtime()?.block_on(async { submit(&client()?, payload).await }),
+        Command::Worker { name } => {
+            runtime()?.block_on(async { worker::run(Client::from_env()?, &name).await })
+        }
+        Command::Submit { payload } => {
+            runtime()?.block_on(async { submit(&Client::from_env()?, payload).await })
+        }
         Command::Demo => runtime()?.block_on(demo()),
-    }
-}
-
-/// Connects to `QUORATE_SEEDS`, with the login in `QUORATE_USER` and `QUORATE_PASSWORD_FILE` if there is one.
-fn client() -> Result<Client, quorate_client::Error> {
-    let seeds = std::env::var("QUORATE_SEEDS").unwrap_or("127.0.0.1:2379".into());
-    let builder = Client::builder(seeds.split(','));
-    match Credentials::from_env()? {
-        Some(login) => builder.credentials(login).connect(),
-        None => builder.connect(),
     }
 }
 

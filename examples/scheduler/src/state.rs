@@ -47,7 +47,7 @@ impl Queues {
     /// The oldest jobs that wait, or that an earlier owner of the shard has left: enough for 256 claims at once.
     pub fn oldest(&self, shard: &str, token: u64) -> Vec<String> {
         let jobs = self.0.get(shard).into_iter().flatten();
-        let free = jobs.filter(|(_, owner)| *owner < token);
+        let free = jobs.filter(|(_, owner)| *owner != token);
         free.take(256).map(|(id, _)| id.clone()).collect()
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate::{TaskError, TestCoordinator};
+use quorate_client::{PoolWorker, Worker};
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
@@ -18,7 +19,15 @@ async fn submit(coordinator: &TestCoordinator, payload: &str) -> Result<String, 
     Ok(scheduler.submit(SubmitRequest { payload }).await?.into_inner().id)
 }
 
-/// Claims from the shard that gets a replica's first job.
+/// Starts a worker that runs no job. Returns it, and its token for the shard that gets a replica's first job.
+async fn own(coordinator: &TestCoordinator) -> Result<(PoolWorker, u64), TaskError> {
+    let worker = Worker::pool(coordinator.client(), POOL, "idle");
+    let worker = worker.start(|_| async { Ok(()) }).await?;
+    sleep(Duration::from_secs(5)).await;
+    let shard = coordinator.store().read().await?.pool_item(POOL, "0");
+    Ok((worker, shard.ok_or("there is no shard")?.token))
+}
+
 async fn claim(coordinator: &TestCoordinator, token: u64) -> Result<String, Status> {
     let mut scheduler = SchedulerClient::new(coordinator.channel());
     let shard = "0".to_owned();
@@ -42,12 +51,18 @@ async fn only_the_latest_owner_finishes_a_job() -> Result<(), TaskError> {
     let id = submit(&coordinator, "job").await?;
     assert_eq!(finish(&coordinator, &id, 0).await, Code::FailedPrecondition);
 
-    assert_eq!(claim(&coordinator, 1).await?, id);
-    assert_eq!(claim(&coordinator, 1).await?, "");
-    assert_eq!(claim(&coordinator, 2).await?, id);
+    let (worker, old) = own(&coordinator).await?;
+    assert_eq!(claim(&coordinator, old).await?, id);
+    assert_eq!(claim(&coordinator, old).await?, "");
 
-    assert_eq!(finish(&coordinator, &id, 1).await, Code::FailedPrecondition);
-    assert_eq!(finish(&coordinator, &id, 2).await, Code::Ok);
+    worker.close().await?;
+    let (_worker, new) = own(&coordinator).await?;
+    assert_eq!(claim(&coordinator, new).await?, id);
+    let rejected = claim(&coordinator, old).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::FailedPrecondition);
+
+    assert_eq!(finish(&coordinator, &id, old).await, Code::FailedPrecondition);
+    assert_eq!(finish(&coordinator, &id, new).await, Code::Ok);
     assert!(coordinator.store().get(JOBS, &id).await?.is_none());
     Ok(())
 }
@@ -58,7 +73,8 @@ async fn a_payload_above_the_limit_is_rejected() -> Result<(), TaskError> {
     let rejected = submit(&coordinator, &"x".repeat(65_537)).await.unwrap_err();
     assert_eq!(rejected.code(), Code::InvalidArgument);
     let id = submit(&coordinator, &"x".repeat(65_536)).await?;
-    assert_eq!(claim(&coordinator, 1).await?, id);
+    let (_worker, token) = own(&coordinator).await?;
+    assert_eq!(claim(&coordinator, token).await?, id);
     Ok(())
 }
 
@@ -68,8 +84,9 @@ async fn jobs_keep_their_order_under_a_new_leader() -> Result<(), TaskError> {
     let first = submit(&coordinator, "first").await?;
     let coordinator = coordinator.restart(configure).await?;
     let second = submit(&coordinator, "second").await?;
-    assert_eq!(claim(&coordinator, 1).await?, first);
-    assert_eq!(claim(&coordinator, 1).await?, second);
+    let (_worker, token) = own(&coordinator).await?;
+    assert_eq!(claim(&coordinator, token).await?, first);
+    assert_eq!(claim(&coordinator, token).await?, second);
     Ok(())
 }
 

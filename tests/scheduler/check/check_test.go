@@ -59,6 +59,8 @@ func TestClaims(t *testing.T) {
 		slices.Concat(commits, job("2", "y", old)), LostClaim)
 	expect(t, "not committed", []Event{first, second}, job("1", "x", next), LostClaim)
 	expect(t, "received twice", []Event{first, second, second}, commits, LostClaim)
+	expect(t, "former owner", []Event{first, {Kind: ClaimRejected, Run: old}, second}, commits)
+	expect(t, "owner again", []Event{{Kind: ClaimRejected, Run: old}, first, second}, commits, LostClaim)
 	expect(t, "taken over", []Event{first, second, {Kind: FinishRejected, ID: "1", Run: old}}, commits)
 	expect(t, "owner rejected", []Event{first, second, {Kind: FinishRejected, ID: "1", Run: next}}, commits, LostClaim)
 }

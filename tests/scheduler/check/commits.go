@@ -72,6 +72,13 @@ func (r *Result) checkClaims(h History) {
 			r.add(LostClaim, "%s was claimed under token %d, whose worker never got it", c.id, c.token)
 		}
 	}
+	rejected := map[Run]bool{}
+	for _, event := range h.Events {
+		if event.Kind == Claimed && rejected[event.Run] {
+			r.add(LostClaim, "%v got %s after it was told that it does not own the shard", event.Run, event.ID)
+		}
+		rejected[event.Run] = rejected[event.Run] || event.Kind == ClaimRejected
+	}
 	for _, event := range h.events(FinishRejected) {
 		if lastOwner[event.ID] == event.Run.Token {
 			r.add(LostClaim, "%v was told that it does not own %s", event.Run, event.ID)

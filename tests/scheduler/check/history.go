@@ -20,6 +20,8 @@ const (
 	// A Claim returned a job, or was still in flight when its run was cancelled.
 	Claimed        Kind = "claimed"
 	ClaimCancelled Kind = "claim-cancelled"
+	// A Claim was told that its run does not own the shard.
+	ClaimRejected  Kind = "claim-rejected"
 	FinishRejected Kind = "finish-rejected"
 	// A call through the leader-following connection failed although it was not cancelled.
 	CallFailed Kind = "call-failed"
