@@ -5,6 +5,7 @@ mod catalog;
 mod channel;
 mod collection_owner;
 pub(crate) mod etcd;
+mod former_owners;
 mod large_values;
 mod leader_writes;
 mod operator;
@@ -89,6 +90,9 @@ pub(crate) async fn run_worker_host(number: usize, context: ClientContext) -> tu
         roles::run(number, &context),
         pools::run(number, &context)
     );
+    if number == 0 {
+        former_owners::check_coverage(&context);
+    }
     Ok(())
 }
 

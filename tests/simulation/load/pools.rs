@@ -1,5 +1,5 @@
 //! A strict pool and a plain one. Items change, are deleted and return. Workers fail items, are drained, closed and
-//! killed, and are started a second time under their name.
+//! killed, and are started a second time under their name. Each handler reports its token.
 
 use std::future::pending;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::oracle::Oracle;
 use crate::phases;
 
 const STRICT: &str = "strict";
-const POOLS: [&str; 2] = [STRICT, "plain"];
-const ITEMS: u64 = 4;
+pub(super) const POOLS: [&str; 2] = [STRICT, "plain"];
+pub(super) const ITEMS: u64 = 4;
 const TTL: Duration = Duration::from_secs(2);
 const FAIL_ONE_IN: u64 = 20;
 
@@ -41,7 +41,7 @@ async fn change_items(name: &str, pool: &Pool, context: &ClientContext, was_serv
     for round in 0.. {
         let (key, has_faults) = ((round % ITEMS).to_string(), now() < phases::faults_end());
         if has_faults && entropy::random_u64().is_multiple_of(4) {
-            _ = pool.delete(&key).await;
+            delete(name, &key, pool, &context.oracle).await;
         }
         let version = u8::from(has_faults && entropy::random_u64().is_multiple_of(4));
         _ = pool.put(key, [version], 1).await;
@@ -59,6 +59,14 @@ async fn change_items(name: &str, pool: &Pool, context: &ClientContext, was_serv
             running += u64::from(oracle.invariants(|checks| checks.owners.is_running(&id, item.token)));
         }
         *was_served |= !has_faults && running == ITEMS;
+    }
+}
+
+async fn delete(name: &str, key: &str, pool: &Pool, oracle: &Oracle) {
+    let id = format!("{name}/{key}");
+    let token = oracle.invariants(|checks| checks.owners.tokens(&id).next());
+    if let (Ok(_), Some(token)) = (pool.delete(key).await, token) {
+        oracle.invariants(|checks| checks.owners.deleted(&id, token));
     }
 }
 
@@ -113,5 +121,8 @@ async fn work(pool: &'static str, item: Item, oracle: Oracle) -> Result<(), Hand
         return Err("a simulated failure".into());
     }
     item.ready();
-    pending().await
+    loop {
+        item.report(item.token.to_be_bytes())?;
+        sleep(random_ms(100, 900)).await;
+    }
 }

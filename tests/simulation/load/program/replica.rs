@@ -9,7 +9,7 @@ use super::bad_transactions;
 use super::service::ProgramService;
 use super::tables::{self, Rows};
 use crate::clock;
-use crate::load::{CALL_TIMEOUT, random_ms, recovery_deadline};
+use crate::load::{CALL_TIMEOUT, former_owners, random_ms, recovery_deadline};
 use crate::oracle::Oracle;
 use crate::phases::{self, now};
 
@@ -29,7 +29,7 @@ impl Program {
 
     pub(crate) fn configure(&self, builder: Builder) -> Builder {
         let (program, oracle) = (self.clone(), self.oracle.clone());
-        builder
+        former_owners::configure(builder, &self.oracle)
             .view(&self.view)
             .transaction_budget(bad_transactions::BUDGET)
             .leader_service(ProgramService)
