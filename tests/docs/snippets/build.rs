@@ -25,12 +25,8 @@ fn main() -> Result {
         let rust = blocks.iter().filter(|block| block.language.starts_with("rust"));
         match &*page.strip_prefix(ROOT)?.to_string_lossy() {
             "docs/build/tutorial.md" => write_tutorial(&out.join("tutorial"), &blocks)?,
-            "docs/build/recipes.md" => {
-                fs::write(
-                    out.join("recipes.rs"),
-                    String::from_iter(rust.map(|block| &*block.code)),
-                )?;
-            }
+            "docs/build/recipes.md" => write_module(&out.join("recipes.rs"), rust)?,
+            "docs/build/steering.md" => write_module(&out.join("steering.rs"), rust)?,
             name => {
                 for block in rust {
                     modules += &write_snippet(&out, name, block)?;
@@ -105,6 +101,13 @@ fn write_tutorial(directory: &Path, blocks: &[Block]) -> Result {
         }
     }
     compile_proto(&directory.join("ticker.proto"))
+}
+
+fn write_module<'a>(file: &Path, blocks: impl Iterator<Item = &'a Block>) -> Result {
+    Ok(fs::write(
+        file,
+        String::from_iter(blocks.map(|block| &*block.code)),
+    )?)
 }
 
 fn write_proto(file: &Path, blocks: &[Block]) -> Result {

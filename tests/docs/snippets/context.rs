@@ -19,7 +19,7 @@ pub use tokio::time::sleep;
 pub use tonic::{Request, Response, Status};
 
 pub use sales::*;
-pub use state::*;
+pub use state::{Report, *};
 
 pub fn any<T>() -> T {
     unreachable!("these snippets never run")
