@@ -78,6 +78,8 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         Bug::WatchGap => &["a watcher received"],
         Bug::SnapshotOmitsResults => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],
+        Bug::DeletedOwnerWrites => &["a former owner's write"],
+        Bug::FormerReportKept => &["a former owner's report"],
         Bug::TimestampsNotReserved => &["the cluster returned timestamp"],
         Bug::RepairWithoutMajority => &["without a healthy majority"],
         Bug::TornWriteDroppedEarly => &["has lost the acknowledged key", "diverged"],

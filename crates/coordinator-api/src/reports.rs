@@ -52,6 +52,7 @@ impl Reports {
     pub fn get(&self, term: Term, pool: &str, key: &str, token: u64) -> Option<Report> {
         let pools = self.pools.lock();
         let (source, report) = pools.get(pool)?.get(key)?;
+        quorate_types::planted_bug!(FormerReportKept => return Some(report.clone()););
         (source.term == term && report.token == token).then(|| report.clone())
     }
 
@@ -109,6 +110,7 @@ impl Reports {
 
     /// Removes the report of a run, if `source` has added it.
     pub(crate) fn remove(&self, source: Source, pool: &str, key: &str, token: u64) {
+        quorate_types::planted_bug!(FormerReportKept => return;);
         let mut pools = self.pools.lock();
         let Some(items) = pools.get_mut(pool) else {
             return;

@@ -64,6 +64,12 @@ stored_struct! {
 impl OwnerCheck {
     fn check(&self, state: &CoordinatorState) -> Result<(), Rejection> {
         let pool = state.pool(&self.pool);
+        quorate_types::planted_bug!(DeletedOwnerWrites => {
+            let holder = pool.as_ref().and_then(|pool| pool.token(pool.work_of(&self.key)?));
+            if holder == Some(self.token) {
+                return Ok(());
+            }
+        });
         if pool.and_then(|pool| pool.owner_token(pool.work_of(&self.key)?)) == Some(self.token) {
             return Ok(());
         }
