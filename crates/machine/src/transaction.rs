@@ -65,8 +65,8 @@ impl OwnerCheck {
     fn check(&self, state: &CoordinatorState) -> Result<(), Rejection> {
         let pool = state.pool(&self.pool);
         quorate_types::planted_bug!(DeletedOwnerWrites => {
-            let holder = pool.as_ref().and_then(|pool| pool.token(pool.work_of(&self.key)?));
-            if holder == Some(self.token) {
+            let item = pool.as_ref().and_then(|pool| pool.work_state(pool.work_of(&self.key)?));
+            if item.is_some_and(|item| item.retired || item.revoked) {
                 return Ok(());
             }
         });

@@ -88,7 +88,7 @@ bugs! {
     LeaseBypassTrusted = "lease-bypass-trusted":
         "a voter drops the leader lease on the candidate's claim alone";
     EpochNotChecked = "epoch-not-checked": "worker reports are accepted from any epoch";
-    DeletedOwnerWrites = "deleted-owner-writes": "the owner of a deleted item passes the check until it has stopped";
+    DeletedOwnerWrites = "deleted-owner-writes": "an item that must stop takes the writes of former owners";
     FormerReportKept = "former-report-kept": "an item's report outlasts its owner";
     TimestampsNotReserved = "timestamps-not-reserved":
         "timestamps are issued without a reservation in the log";
