@@ -1,5 +1,7 @@
 //! Tests of pools, tokens and strict sessions in the state machine, which is audited after each command.
 
+mod owners;
+
 use quorate_state::{PageRequest, feature};
 
 use super::command::{PoolChange, RunReport};

@@ -11,7 +11,7 @@ use quorate_coordinator::{
     WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport, WorkState, WorkStatus, Worker, WorkerId,
     WorkerKind,
 };
-use quorate_machine::{Command, Machine, Reply};
+use quorate_machine::{CheckedTxn, Command, Machine, Outcome, OwnerCheck, Reply};
 use quorate_state::PageRequest;
 use quorate_types::limits::{DROPPED_SEGMENT_TTL_MS, INDEX_FAILURES_MAX};
 use quorate_types::{Index, LogTime};
@@ -51,6 +51,7 @@ pub(super) fn append_to(steps: Vec<LogStep>) -> Vec<LogStep> {
     script.count_crashes();
     script.update_payload();
     script.keep_deadlines();
+    script.steer();
     // This flags the sessions of all the pools above.
     script.apply(Command::MarkRestored {
         unix_ms: script.now_ms,
@@ -426,6 +427,46 @@ impl Script {
         }
     }
 
+    /// An owner sets its item's value, until the item is deleted and put again.
+    fn steer(&mut self) {
+        let pool = "steered";
+        let (work, to) = (self.put_item(pool, "payload"), self.join(pool, "steered"));
+        let moves = vec![WorkMove { work, from: None, to }];
+        self.plan(pool, WorkCommand::Assign { moves });
+        let token = self
+            .machine
+            .image()
+            .pool(pool)
+            .unwrap()
+            .owner_token(work)
+            .unwrap();
+        let set_value = |value: &'static str| {
+            let (key, value) = ("k".into(), value.into());
+            PoolChange::SetValue { key, value }.in_pool(pool)
+        };
+        let set_as = |token, value| {
+            Command::CheckedTxn(CheckedTxn {
+                items: vec![set_value(value)],
+                owners: vec![OwnerCheck {
+                    pool: pool.into(),
+                    key: "k".into(),
+                    token,
+                }],
+                ..CheckedTxn::default()
+            })
+        };
+        for value in ["", "first", "", "second"] {
+            self.apply(set_as(token, value));
+        }
+        self.try_apply(set_as(token + 1, "wrong")).unwrap_err();
+        self.apply(PoolChange::Delete("k".into()).in_pool(pool));
+        self.apply(set_value("ignored"));
+        self.try_apply(set_as(token, "deleted")).unwrap_err();
+        self.put_item(pool, "payload");
+        self.try_apply(set_as(token, "put again")).unwrap_err();
+        self.apply(set_value("kept"));
+    }
+
     fn put_item(&mut self, pool: &str, payload: &'static str) -> WorkItemId {
         let (key, payload, weight) = ("k".into(), payload.into(), 1);
         self.apply(PoolChange::Put { key, payload, weight }.in_pool(pool));
@@ -518,6 +559,10 @@ impl Script {
     }
 
     fn apply(&mut self, command: impl Into<Command>) -> Reply {
+        self.try_apply(command).unwrap()
+    }
+
+    fn try_apply(&mut self, command: impl Into<Command>) -> Outcome {
         self.now_ms += 3_000;
         let (command, index) = (command.into(), Index(self.steps.len() as u64));
         let applied = self.machine.apply(index, &command.encode(self.now_ms, None));
@@ -526,6 +571,6 @@ impl Script {
             request: None,
             command,
         });
-        applied.unwrap().outcome.unwrap()
+        applied.unwrap().outcome
     }
 }

@@ -27,6 +27,7 @@ mod restore;
 mod resumable_calls;
 mod retry_loops;
 mod services;
+mod steering;
 mod table_sizes;
 mod tables;
 mod tasks;
