@@ -62,6 +62,10 @@ type PoolItem struct {
 	// Failures counts the recent failures, and Error describes the last.
 	Failures uint32
 	Error    string
+	// Deleted is set for a deleted item, which is listed as stopping until its handler has ended.
+	Deleted bool
+	// Value is what the leader's program has last set on the item.
+	Value []byte
 }
 
 // Put creates or replaces an item. A new payload restarts the item with a new token; a new weight does not.
@@ -123,10 +127,10 @@ func (p *Pool) Delete(ctx context.Context, key string) error {
 	})
 }
 
-// Get returns an item with its state and owner.
+// Get returns an item with its state and owner. A deleted one is not found, although [Pool.List] has it while it stops.
 func (p *Pool) Get(ctx context.Context, key string) (item PoolItem, found bool, err error) {
 	items, _, err := p.page(ctx, key, &wire.Page{Rows: 1})
-	if len(items) == 0 || items[0].Key != key {
+	if len(items) == 0 || items[0].Key != key || items[0].Deleted {
 		return PoolItem{}, false, err
 	}
 	return items[0], true, nil
@@ -154,6 +158,7 @@ func (p *Pool) page(ctx context.Context, prefix string, page *wire.Page) (items 
 		items = append(items, PoolItem{
 			ItemSpec: ItemSpec{item.Key, item.Payload, item.Weight}, State: ItemState(item.State),
 			Owner: item.Owner, Address: item.Address, Token: item.Token, Failures: item.Failures, Error: item.Error,
+			Deleted: item.Deleted, Value: item.Value,
 		})
 	}
 	return items, response.NextToken, nil

@@ -54,7 +54,16 @@ def test_items_are_put_read_and_deleted(pool, call):
     assert call("get", "ab") == items["ab"] and call("get", "a") is None
     assert call("list", "a") == [items["ab"], items["abc"]]
     call("delete", "ab")
-    assert list(pool.items()) == ["abc", "b"]
+    wait_for(lambda: list(pool.items()) == ["abc", "b"])
+
+
+def test_a_deleted_item_is_listed_while_it_stops_but_is_not_found(pool, call):
+    pool.put("a", "stuck")
+    pool.start("one")
+    pool.settle(one=1)
+    call("delete", "a")
+    assert call("get", "a") is None
+    assert [(item.key, item.deleted, item.state) for item in call("list", "")] == [("a", True, PoolItem.STATE_STOPPING)]
 
 
 def test_bad_items_are_rejected(pool, call):

@@ -127,9 +127,9 @@ class Pool:
         return response.policy
 
     async def get(self, key: str) -> PoolItem | None:
-        """Returns an item with its state and owner."""
+        """Returns an item with its state and owner. A deleted one is `None`, although `list` has it while it stops."""
         page = await self._page(key, Page(rows=1))
-        return next((item for item in page.items if item.key == key), None)
+        return next((item for item in page.items if item.key == key and not item.deleted), None)
 
     async def list(self, prefix: str = "") -> list[PoolItem]:
         """Returns the items whose keys start with `prefix`, by key. It reads pages, so the result is no snapshot."""
