@@ -110,7 +110,7 @@ class CopyTable(RunTable):
     def obey(self, order: RunOrder) -> None:
         is_new = (order.key, order.token) not in self._runs and not self._stopping
         if is_new and order.action == RunOrder.ACTION_RUN:
-            self._promote(self._start_copy(order), order.token)
+            self._promote(self._start_copy(order), order)
         elif is_new and order.action == RunOrder.ACTION_UNSPECIFIED:
             inner = CopyOrder.FromString(order.payload)
             order.payload = inner.payload
@@ -120,7 +120,7 @@ class CopyTable(RunTable):
                 run = self._runs.get((order.key, inner.copy))
                 if not (isinstance(run, CopyRun) and run.is_copy and run.is_working):
                     run = self._start_copy(order)
-                self._promote(run, order.token)
+                self._promote(run, order)
         else:
             super().obey(order)
 
@@ -138,7 +138,8 @@ class CopyTable(RunTable):
         run.start(self._handler)
         return run
 
-    def _promote(self, run: CopyRun, token: int) -> None:
-        self._runs[run.key, token] = self._runs.pop((run.key, run.token))
-        run.promote(token)
+    def _promote(self, run: CopyRun, order: RunOrder) -> None:
+        self._runs[run.key, order.token] = self._runs.pop((run.key, run.token))
+        run.promote(order.token)
+        run.set_value(order.value)
         self._when_renewed(run.grant)

@@ -37,7 +37,7 @@ class Outbox:
         self._runs, self._leaving, self._interval = runs, leaving, interval
         self._window, self._orders_read, self._last_receipt = window, 0, 0
         self.changed = asyncio.Event()
-        self.opened = self.ended = self._keepalive_due = False
+        self.opened = self.ended = self._keepalive_due = self._item_reports_wanted = False
         self.confirmation: RunReport | None = None
 
     async def requests(self, opening: JoinPoolRequest, renewals: Renewals) -> AsyncIterator[JoinPoolRequest]:
@@ -59,6 +59,9 @@ class Outbox:
             while self.opened and leaving_sent < len(self._leaving):
                 yield self._leaving[leaving_sent]
                 leaving_sent += 1
+            if self.opened and self._item_reports_wanted and (batch := self._runs.item_reports.next_batch()):
+                self._item_reports_wanted = False
+                yield JoinPoolRequest(item_reports=batch)
             if self.opened and (report := self._runs.next_report()):
                 yield JoinPoolRequest(report=report)
             else:
@@ -73,6 +76,10 @@ class Outbox:
         self._orders_read += 1
         if self._is_receipt_due():
             self.changed.set()
+
+    def on_item_reports_wanted(self) -> None:
+        self._item_reports_wanted = True
+        self.changed.set()
 
     def _is_receipt_due(self) -> bool:
         return 0 < self._window // 2 <= self._orders_read - self._last_receipt
@@ -173,7 +180,7 @@ class PoolSession:
         """Runs one stream. Returns whether the session has ended, or raises if another stream should follow."""
         if attachment.is_replaced:
             return False
-        headers = (*headers, of_process(), ("quorate-digest", "1"), *self._headers)
+        headers = (*headers, of_process(), ("quorate-digest", "1"), ("quorate-reports-and-values", "1"), *self._headers)
         probe_after = await self._failover.pause(topology, route)
         window = 0
         if self._keeps_deadline:
@@ -205,6 +212,8 @@ class PoolSession:
                             response.order.action = RunOrder.ACTION_STOP
                         self.runs.obey(response.order)
                         outbox.on_order()
+                    case "item_reports_wanted":
+                        outbox.on_item_reports_wanted()
                     # An operator's drain does not count: it can be undone.
                     case "drained" if self._leaving and not self.drained.done():
                         self.drained.set_result(None)

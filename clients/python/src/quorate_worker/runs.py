@@ -14,6 +14,7 @@ from quorate.v1.pool_pb2 import RunOrder, RunReport
 
 from .cancellation import CancellableTask
 from .errors import StopTimeout, describe_failure
+from .item_reports import REPORT_BYTES_MAX, ReportQueue
 
 log = logging.getLogger(__name__)
 # A handler that does not call `loading` has this long to fail before its item counts as ready.
@@ -24,7 +25,7 @@ STUCK_AFTER_SECONDS = 30
 
 @dataclass(frozen=True)
 class Item:
-    """A pool's item that this worker owns. Its methods may be called from any thread."""
+    """A pool's item that this worker owns. Its methods may be called from any thread, except `next_value`."""
 
     key: str
     payload: bytes
@@ -53,6 +54,34 @@ class Item:
         if self._run:
             self._run.loop.call_soon_threadsafe(self._run.advance, RunReport.STATE_READY)
 
+    def report(self, data: bytes) -> None:
+        """Tells the leader's program about the item, such as its position. Raises `ValueError` beyond 256 bytes.
+
+        It does not wait, writes nothing to the log, and may be called at any rate: the worker sends only the newest
+        report, and sends it again to a new leader. A report is dropped once the handler has stopped.
+        """
+        # Anything but bytes must fail here, and not in the session's stream. `bytes` alone would accept a number.
+        data = bytes(memoryview(data))
+        if len(data) > REPORT_BYTES_MAX:
+            size = f"{len(data)} bytes for the item {self.key!r}"
+            raise ValueError(f"the report is too large: {size}, but the limit is {REPORT_BYTES_MAX}")
+        if self._run:
+            self._run._table.item_reports.put(self._run, data)
+
+    @property
+    def value(self) -> bytes:
+        """What the leader's program has last set on the item, also before this worker got it. Empty if nothing."""
+        return self._run.value if self._run else b""
+
+    async def next_value(self, seen: bytes) -> bytes:
+        """Waits until the value differs from `seen`, and returns it. It can skip values that were soon replaced.
+
+        The wait is cancelled with the handler, also in a task that the handler has started.
+        """
+        while self.value == seen:
+            await (self._run.wait_for_value() if self._run else asyncio.Future[None]())
+        return self.value
+
 
 ItemHandler = Callable[[Item], Awaitable[None]]
 
@@ -65,6 +94,8 @@ class Run:
         self.loading_at: float | None = None
         self.key, self.token = order.key, order.token
         self.is_copy = False
+        self.value = order.value
+        self._value_set_or_ended = asyncio.Event()
         self._item = Item(order.key, order.payload, order.weight, order.token, self)
         self._table = table
         self._state, self._error = RunReport.STATE_STARTED, ""
@@ -83,6 +114,7 @@ class Run:
     def start(self, handler: ItemHandler) -> None:
         if not self.is_cancelled:
             self._table.running.add(self)
+            self._table.item_reports.add(self)
             self._work = CancellableTask(partial(self._execute, handler))
             # A callback, because a task that is cancelled before its first step runs none of its code.
             self._work.task.add_done_callback(self._ended)
@@ -98,6 +130,18 @@ class Run:
                 self.is_cancelled = True
                 self._stuck_timer = self.loop.call_later(self._table.stuck_after, self._table.on_stuck, self)
             self._work.cancel(self._table.repeat_after(is_lost))
+        self._value_set_or_ended.set()
+
+    def set_value(self, value: bytes) -> None:
+        self.value = value
+        self._value_set_or_ended.set()
+
+    async def wait_for_value(self) -> None:
+        """Can return although the value is the same."""
+        if not self.is_working:
+            raise asyncio.CancelledError
+        self._value_set_or_ended.clear()
+        await self._value_set_or_ended.wait()
 
     def advance(self, state: RunReport.State.ValueType) -> None:
         if self.is_working and self._state != RunReport.STATE_READY:
@@ -132,6 +176,7 @@ class Run:
             self._state, self._error = RunReport.STATE_FAILED, describe_failure(error or asyncio.CancelledError())
         if self._stuck_timer:
             self._stuck_timer.cancel()
+        self._value_set_or_ended.set()
         self._table.on_ended(self)
 
 
@@ -154,6 +199,7 @@ class RunTable:
         self._runs: dict[tuple[str, int], Run] = {}
         # A queue with one entry for each run, so that a slow stream cannot make it grow without bound.
         self._unreported: OrderedDict[Run, None] = OrderedDict()
+        self.item_reports = ReportQueue(on_report)
         self._stopping = False
         self._ttl = ttl or math.inf
         self._deadline = -math.inf if ttl else math.inf
@@ -162,13 +208,16 @@ class RunTable:
         self._deferred: list[Callable[[], None]] = []
 
     def obey(self, order: RunOrder) -> None:
-        """Follows rule 2."""
+        """Follows rules 2 and 14."""
         run_id = order.key, order.token
         if run := self._runs.get(run_id):
+            if order.action == RunOrder.ACTION_SET_VALUE:
+                run.set_value(order.value)
             if order.action in (RunOrder.ACTION_STOP, RunOrder.ACTION_FORGET):
                 run.cancel(is_lost=order.action == RunOrder.ACTION_FORGET)
             if order.action == RunOrder.ACTION_FORGET:
                 del self._runs[run_id]
+                self.item_reports.remove(run)
                 self._give_up_if_lost_and_stuck(run)
         elif order.action in (RunOrder.ACTION_RUN, RunOrder.ACTION_STOP):
             run = self._runs[run_id] = Run(order, self)
@@ -183,6 +232,7 @@ class RunTable:
 
     def report_all(self, digest: int | None = None) -> RunReport | None:
         """Leaves out the ready runs if they have the leader's `digest`, and then returns one report for them all."""
+        self.item_reports.make_all_due()
         is_confirmed = digest is not None and digest == self._digest()
         for run in self._runs.values():
             if not (is_confirmed and run.is_ready):
@@ -235,6 +285,7 @@ class RunTable:
     def on_ended(self, run: Run) -> None:
         self._stuck.discard(run)
         self.running.remove(run)
+        self.item_reports.remove(run)
         self._ended_or_stuck.set()
         self.report(run)
 
