@@ -98,6 +98,7 @@ func (t *runTable) startPrepared(order *wire.RunOrder) {
 		if r == nil || !r.isCopy || r.ctx.Err() != nil {
 			r = t.startCopy(order, inner.Payload)
 		}
+		r.setValue(order.Value)
 		t.promote(r, order.Token)
 	}
 }

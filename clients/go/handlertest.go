@@ -1,6 +1,8 @@
 package quorate
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -45,6 +47,33 @@ func (h *HandlerTest) Ready(ctx context.Context) error {
 		return errors.New("the copy has not been promoted")
 	}
 	return h.reach(ctx, wire.RunReport_STATE_READY)
+}
+
+// SetValue sets the item's value, before or after the promotion.
+func (h *HandlerTest) SetValue(value []byte) {
+	h.run.table.mu.Lock()
+	defer h.run.table.mu.Unlock()
+	h.run.setValue(bytes.Clone(value))
+}
+
+// NextReport waits for a call of [Item.Report], and returns the newest report that it has not returned yet. It fails if
+// the handler has failed or was stopped.
+func (h *HandlerTest) NextReport(ctx context.Context) ([]byte, error) {
+	if h.run.isCopy {
+		return nil, errors.New("the copy has not been promoted")
+	}
+	for {
+		if batch := h.run.table.nextItemReports(); batch != nil {
+			return batch.Reports[0].Data, nil
+		}
+		select {
+		case <-h.run.table.hasDue:
+		case <-h.run.ended:
+			return nil, errors.New(cmp.Or(h.run.failure, "the handler was stopped"))
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 }
 
 // Failed waits until the handler fails or panics, and returns the reason.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -50,4 +51,34 @@ func TestAFailureEndsEveryWaitOfAHandlerTest(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+func TestAHandlerTestSetsValuesAndReadsReports(t *testing.T) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	test := StartHandlerTest(ItemCopy{Key: "k"}, func(ctx context.Context, c ItemCopy) error {
+		item, err := c.Ownership(ctx)
+		for value := item.Value(); err == nil; value, err = item.NextValue(ctx, value) {
+			if err := item.Report(value); err != nil {
+				return err
+			}
+		}
+		return err
+	})
+	expect := func(want string) {
+		t.Helper()
+		report, err := test.NextReport(ctx)
+		equal(t, err, nil)
+		equal(t, string(report), want)
+	}
+	test.SetValue([]byte("early"))
+	_, err := test.NextReport(ctx)
+	equal(t, fmt.Sprint(err), "the copy has not been promoted")
+	test.Promote(7)
+	expect("early")
+	test.SetValue([]byte("late"))
+	expect("late")
+	test.SetValue(make([]byte, 257))
+	_, err = test.NextReport(ctx)
+	equal(t, strings.Contains(fmt.Sprint(err), "too large"), true)
 }

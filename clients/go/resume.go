@@ -16,6 +16,7 @@ func (t *runTable) reportAll(offer *wire.RunOrder) (confirmation *wire.RunReport
 		confirmation = &wire.RunReport{State: wire.RunReport_STATE_READY, Token: offer.Token}
 	}
 	for _, r := range t.runs {
+		t.makeDue(r)
 		if confirmation == nil || r.state != wire.RunReport_STATE_READY {
 			r.set(r.state)
 		}

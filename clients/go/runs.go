@@ -2,6 +2,7 @@ package quorate
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -73,6 +74,12 @@ type run struct {
 	queued    bool
 	ended     chan struct{}
 
+	// The handler's newest report, which is never changed in place, and the run's place in the table's list due.
+	itemReport   *wire.ItemReport
+	placeInDue   *list.Element
+	value        []byte
+	valueChanged chan struct{}
+
 	// Only the runs of a worker that prepares have these. While isCopy is set, the token is the copy's id.
 	isCopy               bool
 	owned, previousEnded chan struct{}
@@ -107,6 +114,7 @@ type runTable struct {
 	handler      Handler
 	log          *slog.Logger
 	changed      chan struct{}
+	hasDue       chan struct{}
 	hasDeadline  bool
 	prepares     bool
 	stopTimeout  time.Duration
@@ -115,6 +123,8 @@ type runTable struct {
 	mu         sync.Mutex
 	runs       map[runID]*run
 	unreported []*run
+	// The runs whose item reports are due, oldest first. While there is one, hasDue has a signal.
+	due list.List
 	// The last run of each key, until it ends, if the worker prepares.
 	newest map[string]*run
 	// The number of runs whose handlers have not ended, and those of them that were cancelled too long ago.
@@ -133,14 +143,14 @@ func newRunTable(ctx context.Context, handler Handler, w Worker) *runTable {
 	t := &runTable{
 		handler: handler, log: w.Logger, hasDeadline: !w.AllowOverlap, prepares: w.prepares,
 		stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0,
-		changed: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), hasDue: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
 		runs: map[runID]*run{}, newest: map[string]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
 	}
 	t.ctx, t.cancel = context.WithCancel(ctx)
 	return t
 }
 
-// obey follows rule 2.
+// obey follows rules 2 and 14.
 func (t *runTable) obey(order *wire.RunOrder) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,9 +160,12 @@ func (t *runTable) obey(order *wire.RunOrder) {
 	case r != nil && order.Action == wire.RunOrder_ACTION_FORGET:
 		t.stop(r)
 		delete(t.runs, id)
+		t.dropItemReport(r)
 		t.endIfLostAndStuck(r)
 	case r != nil && order.Action == wire.RunOrder_ACTION_STOP:
 		t.stop(r)
+	case r != nil && order.Action == wire.RunOrder_ACTION_SET_VALUE:
+		r.setValue(order.Value)
 	case r == nil && t.prepares && t.ctx.Err() == nil && order.Action != wire.RunOrder_ACTION_STOP:
 		t.startPrepared(order)
 	case r == nil && (start || order.Action == wire.RunOrder_ACTION_STOP):
@@ -169,6 +182,7 @@ func (t *runTable) obey(order *wire.RunOrder) {
 // The callers of add, stop, startDeferred, expired, endIfLostAndStuck and stuckKeys hold the lock.
 func (t *runTable) add(order *wire.RunOrder) *run {
 	r := &run{runID: runID{order.Key, order.Token}, table: t, state: wire.RunReport_STATE_STARTED, ended: make(chan struct{})}
+	r.value, r.valueChanged = order.Value, make(chan struct{})
 	r.ctx, r.cancel = context.WithCancel(t.ctx)
 	t.runs[r.runID] = r
 	return r
@@ -223,6 +237,7 @@ func (t *runTable) execute(item Item) {
 		// A report that cannot be encoded would break every stream of the session.
 		r.failure = strings.ToValidUTF8(failure[:min(len(failure), errorBytesMax)], "?")
 		r.set(state)
+		t.dropItemReport(r)
 		t.running--
 		delete(t.stuck, r)
 		if t.newest[r.key] == r {

@@ -27,6 +27,8 @@ type sessionStream struct {
 	// The last message, or when a response became due after that.
 	quietSince instant
 	isOpen     bool
+	// Has a signal from the leader's item_reports_wanted until the sender has seen it.
+	itemReportsWanted chan struct{}
 	// Set when the stream has failed.
 	trailer metadata.MD
 }
@@ -40,6 +42,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 
 	late := make(chan struct{}, 1)
 	s.pending = make(chan time.Time, keepalivesMax)
+	s.itemReportsWanted = make(chan struct{}, 1)
 	s.overdue = time.AfterFunc(probeAfter, func() {
 		notify(s.route.overdue)
 		notify(late)
@@ -89,6 +92,8 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 			if took := s.renewed(response.KeptAlive.ResumeWithinMs); took < s.TTL/keepaliveDivisor {
 				s.replacements.Store(0)
 			}
+		case response.ItemReportsWanted != nil:
+			notify(s.itemReportsWanted)
 		case !s.isOpen:
 			offer = response.Order
 		case response.Order != nil:
@@ -109,7 +114,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 }
 
 func (s *sessionStream) open(ctx context.Context) (grpc.ClientStream, error) {
-	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID, "quorate-digest", "1")
+	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID, "quorate-digest", "1", "quorate-reports-and-values", "1")
 	if !s.AllowOverlap {
 		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-deadline", "1")
 	}
@@ -182,6 +187,8 @@ func (s *sessionStream) waitUntilLost(ctx context.Context, late <-chan struct{})
 }
 
 func (s *sessionStream) send(ctx context.Context, stream grpc.ClientStream, due *time.Timer) {
+	// Nil while the leader permits no batch.
+	var hasDue <-chan struct{}
 	for drain := s.drain; ; {
 		request := &wire.JoinPoolRequest{}
 		select {
@@ -202,6 +209,14 @@ func (s *sessionStream) send(ctx context.Context, stream grpc.ClientStream, due 
 			if request.Report = s.runs.nextReport(); request.Report == nil {
 				continue
 			}
+		case <-s.itemReportsWanted:
+			hasDue = s.runs.hasDue
+			continue
+		case <-hasDue:
+			if request.ItemReports = s.runs.nextItemReports(); request.ItemReports == nil {
+				continue
+			}
+			hasDue = nil
 		}
 		if stream.SendMsg(request) != nil || request.Close != nil {
 			return

@@ -12,13 +12,14 @@ import (
 )
 
 // A scripted worker has the test as its leader. The cleanup of its item "stuck" waits for unstick, and that
-// of "slow" for cleanedUp.
+// of "slow" for cleanedUp. The item "reporter" is handed to the test.
 type scripted struct {
 	*fake
 	stream    arrival
 	monitor   Monitor
 	unstick   chan struct{}
 	cleanedUp chan struct{}
+	reporter  chan Item
 	leave     context.CancelFunc
 	result    chan error
 }
@@ -33,6 +34,7 @@ func newScripted(t *testing.T, w Worker, setups ...func(*fake)) *scripted {
 	w.Monitor = &s.monitor
 	ctx, leave := context.WithCancel(s.ctx)
 	s.leave, s.cleanedUp = leave, make(chan struct{})
+	s.reporter = make(chan Item, 1)
 	go func() { s.result <- w.Run(ctx, s.conn, s.handle) }()
 	s.stream = s.at(1)
 	s.receive()
@@ -42,6 +44,9 @@ func newScripted(t *testing.T, w Worker, setups ...func(*fake)) *scripted {
 
 func (s *scripted) handle(ctx context.Context, item Item) error {
 	item.Ready()
+	if item.Key == "reporter" {
+		s.reporter <- item
+	}
 	<-ctx.Done()
 	switch item.Key {
 	case "stuck":

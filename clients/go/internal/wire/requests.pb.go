@@ -86,6 +86,7 @@ type JoinPoolRequest struct {
 	Report        *RunReport             `protobuf:"bytes,3,opt,name=report,proto3" json:"report,omitempty"`
 	Drain         *Empty                 `protobuf:"bytes,4,opt,name=drain,proto3" json:"drain,omitempty"`
 	Close         *Empty                 `protobuf:"bytes,5,opt,name=close,proto3" json:"close,omitempty"`
+	ItemReports   *ItemReports           `protobuf:"bytes,6,opt,name=item_reports,json=itemReports,proto3" json:"item_reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -151,6 +152,13 @@ func (x *JoinPoolRequest) GetDrain() *Empty {
 func (x *JoinPoolRequest) GetClose() *Empty {
 	if x != nil {
 		return x.Close
+	}
+	return nil
+}
+
+func (x *JoinPoolRequest) GetItemReports() *ItemReports {
+	if x != nil {
+		return x.ItemReports
 	}
 	return nil
 }
@@ -323,18 +331,123 @@ func (x *RunReport) GetError() string {
 	return ""
 }
 
+type ItemReports struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reports       []*ItemReport          `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemReports) Reset() {
+	*x = ItemReports{}
+	mi := &file_quorate_goclient_requests_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemReports) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemReports) ProtoMessage() {}
+
+func (x *ItemReports) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_requests_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ItemReports.ProtoReflect.Descriptor instead.
+func (*ItemReports) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ItemReports) GetReports() []*ItemReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+type ItemReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemReport) Reset() {
+	*x = ItemReport{}
+	mi := &file_quorate_goclient_requests_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemReport) ProtoMessage() {}
+
+func (x *ItemReport) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_requests_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ItemReport.ProtoReflect.Descriptor instead.
+func (*ItemReport) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ItemReport) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ItemReport) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *ItemReport) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 var File_quorate_goclient_requests_proto protoreflect.FileDescriptor
 
 const file_quorate_goclient_requests_proto_rawDesc = "" +
 	"\n" +
-	"\x1fquorate/goclient/requests.proto\x12\x10quorate.goclient\x1a\x1equorate/goclient/cluster.proto\"\x93\x02\n" +
+	"\x1fquorate/goclient/requests.proto\x12\x10quorate.goclient\x1a\x1equorate/goclient/cluster.proto\"\xd5\x02\n" +
 	"\x0fJoinPoolRequest\x125\n" +
 	"\x04open\x18\x01 \x01(\v2!.quorate.goclient.OpenPoolSessionR\x04open\x126\n" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x17.quorate.goclient.EmptyR\tkeepAlive\x123\n" +
 	"\x06report\x18\x03 \x01(\v2\x1b.quorate.goclient.RunReportR\x06report\x12-\n" +
 	"\x05drain\x18\x04 \x01(\v2\x17.quorate.goclient.EmptyR\x05drain\x12-\n" +
-	"\x05close\x18\x05 \x01(\v2\x17.quorate.goclient.EmptyR\x05close\"\xd3\x01\n" +
+	"\x05close\x18\x05 \x01(\v2\x17.quorate.goclient.EmptyR\x05close\x12@\n" +
+	"\fitem_reports\x18\x06 \x01(\v2\x1d.quorate.goclient.ItemReportsR\vitemReports\"\xd3\x01\n" +
 	"\x0fOpenPoolSession\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x15\n" +
@@ -356,7 +469,14 @@ const file_quorate_goclient_requests_proto_rawDesc = "" +
 	"\rSTATE_LOADING\x10\x02\x12\x0f\n" +
 	"\vSTATE_READY\x10\x03\x12\x11\n" +
 	"\rSTATE_STOPPED\x10\x04\x12\x10\n" +
-	"\fSTATE_FAILED\x10\x05B\"Z quorate/clients/go/internal/wireb\x06proto3"
+	"\fSTATE_FAILED\x10\x05\"E\n" +
+	"\vItemReports\x126\n" +
+	"\areports\x18\x01 \x03(\v2\x1c.quorate.goclient.ItemReportR\areports\"H\n" +
+	"\n" +
+	"ItemReport\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04dataB\"Z quorate/clients/go/internal/wireb\x06proto3"
 
 var (
 	file_quorate_goclient_requests_proto_rawDescOnce sync.Once
@@ -371,26 +491,30 @@ func file_quorate_goclient_requests_proto_rawDescGZIP() []byte {
 }
 
 var file_quorate_goclient_requests_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quorate_goclient_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_quorate_goclient_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_quorate_goclient_requests_proto_goTypes = []any{
 	(RunReport_State)(0),    // 0: quorate.goclient.RunReport.State
 	(*JoinPoolRequest)(nil), // 1: quorate.goclient.JoinPoolRequest
 	(*OpenPoolSession)(nil), // 2: quorate.goclient.OpenPoolSession
 	(*RunReport)(nil),       // 3: quorate.goclient.RunReport
-	(*Empty)(nil),           // 4: quorate.goclient.Empty
+	(*ItemReports)(nil),     // 4: quorate.goclient.ItemReports
+	(*ItemReport)(nil),      // 5: quorate.goclient.ItemReport
+	(*Empty)(nil),           // 6: quorate.goclient.Empty
 }
 var file_quorate_goclient_requests_proto_depIdxs = []int32{
 	2, // 0: quorate.goclient.JoinPoolRequest.open:type_name -> quorate.goclient.OpenPoolSession
-	4, // 1: quorate.goclient.JoinPoolRequest.keep_alive:type_name -> quorate.goclient.Empty
+	6, // 1: quorate.goclient.JoinPoolRequest.keep_alive:type_name -> quorate.goclient.Empty
 	3, // 2: quorate.goclient.JoinPoolRequest.report:type_name -> quorate.goclient.RunReport
-	4, // 3: quorate.goclient.JoinPoolRequest.drain:type_name -> quorate.goclient.Empty
-	4, // 4: quorate.goclient.JoinPoolRequest.close:type_name -> quorate.goclient.Empty
-	0, // 5: quorate.goclient.RunReport.state:type_name -> quorate.goclient.RunReport.State
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	6, // 3: quorate.goclient.JoinPoolRequest.drain:type_name -> quorate.goclient.Empty
+	6, // 4: quorate.goclient.JoinPoolRequest.close:type_name -> quorate.goclient.Empty
+	4, // 5: quorate.goclient.JoinPoolRequest.item_reports:type_name -> quorate.goclient.ItemReports
+	0, // 6: quorate.goclient.RunReport.state:type_name -> quorate.goclient.RunReport.State
+	5, // 7: quorate.goclient.ItemReports.reports:type_name -> quorate.goclient.ItemReport
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_quorate_goclient_requests_proto_init() }
@@ -405,7 +529,7 @@ func file_quorate_goclient_requests_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorate_goclient_requests_proto_rawDesc), len(file_quorate_goclient_requests_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
