@@ -142,7 +142,8 @@ worker_scenarios() {
     build_programs
     PYTHONPATH=$target/workers/stubs "$target/workers/bin/pytest" -q tests/workers "$@" \
         --quorate="$target/debug/quorate" --rust-worker="$target/debug/examples/pool_worker" --go-worker="$target/workers/go-worker" \
-        --scheduler="$target/debug/scheduler" --scheduler-go-worker="$target/workers/scheduler-go-worker"
+        --scheduler="$target/debug/scheduler" --scheduler-go-worker="$target/workers/scheduler-go-worker" \
+        --steering="$target/debug/examples/steering"
 }
 
 # conda_package NAME=VERSION: puts the programs of this conda-forge package on the PATH.

@@ -7,7 +7,7 @@ from replicas import Cluster
 
 
 def pytest_addoption(parser):
-    for program in ("quorate", "released", "released-workers", "rust-worker", "go-worker", "scheduler", "scheduler-go-worker"):
+    for program in ("quorate", "released", "released-workers", "rust-worker", "go-worker", "scheduler", "scheduler-go-worker", "steering"):
         parser.addoption(f"--{program}", metavar="PATH")
 
 

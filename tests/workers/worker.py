@@ -36,6 +36,8 @@ async def handle(item):
             await asyncio.sleep(0.1)
         if payload != "silent":
             item.ready()
+        if payload == "echo":
+            await echo(item)
         if "unstable" in sys.argv[5:] and not Path(os.environ["REPAIRED"]).exists():
             await asyncio.sleep(2)
             raise TimeoutError(f"cannot run {item.key}")
@@ -48,6 +50,16 @@ async def handle(item):
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.sleep(0.5)
         print("stop", item.key, item.token, flush=True)
+
+
+async def echo(item):
+    value = item.value
+    while True:
+        try:
+            item.report(value)
+        except ValueError:
+            item.report(b"refused")
+        value = await item.next_value(value)
 
 
 async def prepare(copy):

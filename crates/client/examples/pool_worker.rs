@@ -46,6 +46,16 @@ async fn handle(item: Item, is_broken: bool) -> Result<(), HandlerError> {
             });
             item.ready();
         }
+        "echo" => {
+            item.ready();
+            let mut value = item.value();
+            loop {
+                if item.report(value.clone()).is_err() {
+                    item.report("refused")?;
+                }
+                value = item.next_value(&value).await;
+            }
+        }
         "silent" => {}
         _ => item.ready(),
     }

@@ -75,6 +75,8 @@ func handle(ctx context.Context, item quorate.Item) error {
 		return errors.New("cannot run " + item.Key + "\xff")
 	case payload == "return":
 		return nil
+	case payload == "echo":
+		return echo(ctx, item)
 	case payload == "load":
 		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 			item.Loading()
@@ -90,6 +92,16 @@ func handle(ctx context.Context, item quorate.Item) error {
 	}
 	<-ctx.Done()
 	return ctx.Err()
+}
+
+func echo(ctx context.Context, item quorate.Item) (err error) {
+	item.Ready()
+	for value := item.Value(); err == nil; value, err = item.NextValue(ctx, value) {
+		if errors.Is(item.Report(value), quorate.ErrReportTooLarge) {
+			check(item.Report([]byte("refused")))
+		}
+	}
+	return err
 }
 
 func check(err error) {
