@@ -11,6 +11,17 @@ use tonic::Status;
 use crate::cluster::{Cluster, LONG, WAIT, soon};
 use crate::echo;
 
+pub(crate) async fn http_get(address: &str, path: &str) -> String {
+    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    stream
+        .write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: */*\r\n\r\n").as_bytes())
+        .await
+        .unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
 impl Cluster {
     pub(crate) fn warnings(&self, number: usize) -> String {
         unstable::replica(self.at(number)).status().warnings.join("\n")
@@ -28,14 +39,7 @@ impl Cluster {
 
     pub(crate) async fn http_get(&self, number: usize, path: &str) -> String {
         let address = self.at(number).http_address().unwrap_or(&self.seeds[number]);
-        let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-        stream
-            .write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: */*\r\n\r\n").as_bytes())
-            .await
-            .unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await.unwrap();
-        response
+        http_get(address, path).await
     }
 
     /// The value of `quorate_program_NAME` for the method that [`Self::call`] calls.

@@ -7,7 +7,9 @@ mod echo;
 
 use std::collections::BTreeSet;
 
-use quorate::{Builder, LeaderGuard, ReadTables, RowChange, StoreError, Table, TaskError, Transaction, View};
+use quorate::{
+    Builder, LeaderGuard, ReadTables, Report, RowChange, StoreError, Table, TaskError, Transaction, View,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Response;
@@ -50,7 +52,15 @@ fn show(tables: &impl ReadTables, topic: &str) -> Result<String, StoreError> {
     Ok(serde_json::json!([tables.prefix(PARTITIONS, topic).count(), row]).to_string())
 }
 
-/// A request is `raise`, `show TOPIC`, or the key of a partition, whose first letter names the topic.
+/// Waits until the lowest report in the pool `partitions` is known, and is at least `wanted`.
+async fn wait_for_minimum(leader: &LeaderGuard, wanted: u64) -> Result<(), StoreError> {
+    let position = |report: &Option<Report>| Some(u64::from_be_bytes(*report.as_ref()?.data.first_chunk()?));
+    let mut watch = leader.watch_reports("partitions", "");
+    let reached = watch.wait_for(|reports| reports.values().map(position).min().flatten() >= Some(wanted));
+    reached.await.map(drop)
+}
+
+/// A request is `raise`, `show TOPIC`, `minimum NUMBER`, or the key of a partition, whose first letter names the topic.
 pub(crate) fn configure<T: Default + Serialize + DeserializeOwned + 'static>(
     builder: Builder,
     update: fn(&Transaction<'_>, &mut T) -> Result<&'static str, StoreError>,
@@ -65,6 +75,10 @@ pub(crate) fn configure<T: Default + Serialize + DeserializeOwned + 'static>(
         }
         if let Some(topic) = key.strip_prefix("show ") {
             return Ok(Response::new(show(&call.leader().store().read().await?, topic)?));
+        }
+        if let Some(Ok(wanted)) = key.strip_prefix("minimum ").map(str::parse) {
+            wait_for_minimum(call.leader(), wanted).await?;
+            return Ok(Response::new(key));
         }
         call.transact(|tx| {
             let mut topic = tx.get(topics, &key[..1])?.unwrap_or_default();
