@@ -112,7 +112,7 @@ impl ItemWatch {
     }
 
     fn update(&mut self, snapshot: &Snapshot, key: String) -> Option<ItemChange> {
-        let new = snapshot.pool_item(&self.pool, &key);
+        let new = snapshot.listed_item(&self.pool, &key);
         let old = match &new {
             Some(item) => self.known.insert(key, item.clone()),
             None => self.known.remove(&key),

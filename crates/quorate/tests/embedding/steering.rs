@@ -193,6 +193,7 @@ async fn a_watch_shows_a_deleted_item_until_its_handler_has_ended() {
     );
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     assert_eq!(items(&coordinator, "feed/").await, [stopping]);
+    assert_eq!(store.read_local().unwrap().pool_item("pool", "feed/a"), None);
 
     worker.may_stop.cancel();
     assert_eq!(soon(watch.next()).await.unwrap()[0].new, None);
