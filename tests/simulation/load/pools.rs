@@ -65,7 +65,7 @@ async fn change_items(name: &str, pool: &Pool, context: &ClientContext, was_serv
 async fn delete(name: &str, key: &str, pool: &Pool, oracle: &Oracle) {
     let id = format!("{name}/{key}");
     let token = oracle.invariants(|checks| checks.owners.tokens(&id).next());
-    if let (Ok(_), Some(token)) = (pool.delete(key).await, token) {
+    if let (Ok(()), Some(token)) = (pool.delete(key).await, token) {
         oracle.invariants(|checks| checks.owners.deleted(&id, token));
     }
 }
