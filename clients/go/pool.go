@@ -62,7 +62,7 @@ type PoolItem struct {
 	// Failures counts the recent failures, and Error describes the last.
 	Failures uint32
 	Error    string
-	// Deleted is set for a deleted item, which is listed as stopping until its handler has ended.
+	// Deleted is set for a deleted item that still stops, which only [Pool.ListWithDeleted] returns.
 	Deleted bool
 	// Value is what the leader's program has last set on the item.
 	Value []byte
@@ -127,19 +127,28 @@ func (p *Pool) Delete(ctx context.Context, key string) error {
 	})
 }
 
-// Get returns an item with its state and owner. A deleted one is not found, although [Pool.List] has it while it stops.
+// Get returns an item with its state and owner.
 func (p *Pool) Get(ctx context.Context, key string) (item PoolItem, found bool, err error) {
-	items, _, err := p.page(ctx, key, &wire.Page{Rows: 1})
-	if len(items) == 0 || items[0].Key != key || items[0].Deleted {
+	items, _, err := p.page(ctx, key, &wire.Page{Rows: 1}, false)
+	if len(items) == 0 || items[0].Key != key {
 		return PoolItem{}, false, err
 	}
 	return items[0], true, nil
 }
 
 // List returns the items whose keys start with the prefix, by key. It reads pages, so the result is no snapshot.
-func (p *Pool) List(ctx context.Context, prefix string) (all []PoolItem, _ error) {
+func (p *Pool) List(ctx context.Context, prefix string) ([]PoolItem, error) {
+	return p.list(ctx, prefix, false)
+}
+
+// ListWithDeleted is like [Pool.List], and adds the deleted items whose handlers have not ended.
+func (p *Pool) ListWithDeleted(ctx context.Context, prefix string) ([]PoolItem, error) {
+	return p.list(ctx, prefix, true)
+}
+
+func (p *Pool) list(ctx context.Context, prefix string, withDeleted bool) (all []PoolItem, _ error) {
 	for token := ""; ; {
-		items, next, err := p.page(ctx, prefix, &wire.Page{Token: token})
+		items, next, err := p.page(ctx, prefix, &wire.Page{Token: token}, withDeleted)
 		if err != nil {
 			return nil, err
 		}
@@ -149,8 +158,9 @@ func (p *Pool) List(ctx context.Context, prefix string) (all []PoolItem, _ error
 	}
 }
 
-func (p *Pool) page(ctx context.Context, prefix string, page *wire.Page) (items []PoolItem, next string, _ error) {
-	request, response := &wire.ListPoolItemsRequest{Pool: p.name, Prefix: prefix, Page: page}, &wire.ListPoolItemsResponse{}
+func (p *Pool) page(ctx context.Context, prefix string, page *wire.Page, withDeleted bool) (items []PoolItem, next string, _ error) {
+	request := &wire.ListPoolItemsRequest{Pool: p.name, Prefix: prefix, Page: page, IncludeDeleted: withDeleted}
+	response := &wire.ListPoolItemsResponse{}
 	if err := p.conn.Invoke(ctx, poolsService+"ListPoolItems", request, response); err != nil {
 		return nil, "", err
 	}

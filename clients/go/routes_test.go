@@ -114,11 +114,3 @@ func TestCallIdempotentCancelsAHungAttemptWhenItsItemIsDeleted(t *testing.T) {
 	})
 	equal(t, errors.Is(err, ErrNoSuchItem), true)
 }
-
-func TestADeletedItemHasNoRouteWhileItStops(t *testing.T) {
-	f, routes, _ := openRoutes(t)
-	stopping := &wire.PoolItem{Key: "b", State: wire.PoolItem_STATE_STOPPING, Deleted: true}
-	go func() { (<-f.arrivals).respond(&wire.ListPoolItemsResponse{Items: []*wire.PoolItem{stopping}}) }()
-	_, err := routes.Owner(f.ctx, "b")
-	equal(t, errors.Is(err, ErrNoSuchItem), true)
-}

@@ -36,7 +36,7 @@ def call(pool, program, request):
         if method == "set_weight":
             return next(rows)
         items = [ParseDict({name.lower(): value for name, value in row.items()}, PoolItem()) for row in rows]
-        return items if method == "list" else next(iter(items), None)
+        return items if method.startswith("list") else next(iter(items), None)
 
     return {"python": python, "go": go}[request.node.callspec.params["program"]]
 
@@ -54,16 +54,16 @@ def test_items_are_put_read_and_deleted(pool, call):
     assert call("get", "ab") == items["ab"] and call("get", "a") is None
     assert call("list", "a") == [items["ab"], items["abc"]]
     call("delete", "ab")
-    wait_for(lambda: list(pool.items()) == ["abc", "b"])
+    assert list(pool.items()) == ["abc", "b"]
 
 
-def test_a_deleted_item_is_listed_while_it_stops_but_is_not_found(pool, call):
+def test_a_deleted_item_is_listed_on_request_while_it_stops(pool, call):
     pool.put("a", "stuck")
     pool.start("one")
     pool.settle(one=1)
     call("delete", "a")
-    assert call("get", "a") is None
-    assert [(item.key, item.deleted, item.state) for item in call("list", "")] == [("a", True, PoolItem.STATE_STOPPING)]
+    assert call("get", "a") is None and call("list", "") == []
+    assert [(item.key, item.deleted, item.state) for item in call("list_with_deleted", "")] == [("a", True, PoolItem.STATE_STOPPING)]
 
 
 def test_bad_items_are_rejected(pool, call):

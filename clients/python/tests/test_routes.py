@@ -6,7 +6,6 @@ import contextlib
 import grpc
 import pytest
 from fake_cluster import with_channel
-from quorate.v1.pool_pb2 import ListPoolItemsResponse
 from quorate.v1.pool_routes_pb2 import WatchRoutesRequest, WatchRoutesResponse
 
 from quorate_worker import NoSuchItem, NotExecuted, OwnerChanged, Pool, Rejected
@@ -112,13 +111,3 @@ async def test_call_idempotent_cancels_a_hung_attempt_when_its_item_is_deleted(f
         await (await fake.at(1)).respond(b"")
         with pytest.raises(NoSuchItem):
             await call
-
-
-@with_channel()
-async def test_a_deleted_item_has_no_route_while_it_stops(fake, channel):
-    async with opened(fake, channel) as (routes, _):
-        waiting = asyncio.create_task(routes.owner("b"))
-        listed = ListPoolItemsResponse(items=[{"key": "b", "state": "STATE_STOPPING", "deleted": True}])
-        await (await fake.at(1)).respond(listed.SerializeToString())
-        with pytest.raises(NoSuchItem):
-            await waiting

@@ -78,7 +78,7 @@ impl TableRow for ItemRow {
 pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output) -> Result<(), Failure> {
     let Arguments { pool, prefix, states } = arguments;
     let (pool, prefix) = (client.pool(pool), prefix.as_deref().unwrap_or_default());
-    let mut rows = Vec::from_iter(pool.list_prefix(prefix).await?.iter().map(ItemRow::of));
+    let mut rows = Vec::from_iter(pool.list_with_deleted(prefix).await?.iter().map(ItemRow::of));
     rows.retain(|row| states.is_empty() || states.contains(&row.state));
     for health in pool.item_health().await? {
         if let Ok(at) = rows.binary_search_by(|row| row.key.cmp(&health.key)) {

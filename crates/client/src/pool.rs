@@ -114,34 +114,38 @@ impl Pool {
         .await
     }
 
-    /// Returns an item with its owner. A deleted item is `None` at once, although [`Self::list`] has it while it stops.
+    /// Returns an item with its owner.
     pub async fn get(&self, key: impl Into<String>) -> Result<Option<v1::PoolItem>, Error> {
         let key = key.into();
-        let page = Some(v1::Page {
-            rows: 1,
-            token: String::new(),
-        });
-        let (pool, prefix) = (self.name.clone(), key.clone());
-        let listed = self
-            .items_page(v1::ListPoolItemsRequest { pool, prefix, page })
-            .await?;
-        Ok(listed
-            .items
-            .into_iter()
-            .find(|item| item.key == key && !item.deleted))
+        let request = v1::ListPoolItemsRequest {
+            pool: self.name.clone(),
+            prefix: key.clone(),
+            page: Some(v1::Page {
+                rows: 1,
+                ..Default::default()
+            }),
+            include_deleted: false,
+        };
+        let listed = self.items_page(request).await?;
+        Ok(listed.items.into_iter().find(|item| item.key == key))
     }
 
     /// Lists the items with their owners, by key. Each page is linearizable; the listing as a whole is not.
     pub async fn list(&self) -> Result<Vec<v1::PoolItem>, Error> {
-        self.list_prefix("").await
+        let request = v1::ListPoolItemsRequest {
+            pool: self.name.clone(),
+            ..Default::default()
+        };
+        all_pages!(self.items_page(request).items).try_collect().await
     }
 
-    /// Like [`Self::list`], for the keys that start with `prefix`.
-    pub async fn list_prefix(&self, prefix: impl Into<String>) -> Result<Vec<v1::PoolItem>, Error> {
+    /// Like [`Self::list`], for the keys that start with `prefix`, and with the deleted items whose handlers have not ended.
+    pub async fn list_with_deleted(&self, prefix: impl Into<String>) -> Result<Vec<v1::PoolItem>, Error> {
         let request = v1::ListPoolItemsRequest {
             pool: self.name.clone(),
             prefix: prefix.into(),
             page: None,
+            include_deleted: true,
         };
         all_pages!(self.items_page(request).items).try_collect().await
     }

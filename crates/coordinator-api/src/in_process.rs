@@ -6,7 +6,7 @@ use quorate_machine::{Command, StateImage};
 use crate::convert::policy;
 use crate::convert::read::Read;
 
-/// The items whose keys start with `prefix`, in key order. They are read `page_rows` at a time.
+/// The items whose keys start with `prefix`, in key order, with deleted ones that still stop. They are read `page_rows` at a time.
 pub fn pool_items<'a>(
     image: &'a StateImage,
     pool: &str,
@@ -23,6 +23,7 @@ pub fn pool_items<'a>(
                 rows: page_rows.into(),
                 token: next_token.take()?,
             }),
+            include_deleted: true,
         };
         let page = request
             .response(image)

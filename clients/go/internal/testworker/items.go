@@ -34,8 +34,12 @@ func callPool(pool *quorate.Pool, method string) {
 		if found {
 			check(output.Encode(item))
 		}
-	case "list":
-		items, err := pool.List(ctx, given[0].Key)
+	case "list", "list_with_deleted":
+		list := pool.List
+		if method == "list_with_deleted" {
+			list = pool.ListWithDeleted
+		}
+		items, err := list(ctx, given[0].Key)
 		check(err)
 		for _, item := range items {
 			check(output.Encode(item))

@@ -127,18 +127,25 @@ class Pool:
         return response.policy
 
     async def get(self, key: str) -> PoolItem | None:
-        """Returns an item with its state and owner. A deleted one is `None`, although `list` has it while it stops."""
+        """Returns an item with its state and owner."""
         page = await self._page(key, Page(rows=1))
-        return next((item for item in page.items if item.key == key and not item.deleted), None)
+        return next((item for item in page.items if item.key == key), None)
+
+    async def list_with_deleted(self, prefix: str = "") -> list[PoolItem]:
+        """Like `list`, and adds the deleted items whose handlers have not ended."""
+        return await self._list(prefix, with_deleted=True)
+
+    async def _list(self, prefix: str, with_deleted: bool) -> list[PoolItem]:
+        page = await self._page(prefix, Page(), with_deleted)
+        items = [*page.items]
+        while page.next_token:
+            page = await self._page(prefix, Page(token=page.next_token), with_deleted)
+            items += page.items
+        return items
 
     async def list(self, prefix: str = "") -> list[PoolItem]:
         """Returns the items whose keys start with `prefix`, by key. It reads pages, so the result is no snapshot."""
-        page = await self._page(prefix, Page())
-        items = [*page.items]
-        while page.next_token:
-            page = await self._page(prefix, Page(token=page.next_token))
-            items += page.items
-        return items
+        return await self._list(prefix, with_deleted=False)
 
     @contextlib.asynccontextmanager
     async def routes(self) -> AsyncIterator[Routes]:
@@ -151,8 +158,8 @@ class Pool:
             table.task.cancel()
             await asyncio.wait([table.task])
 
-    async def _page(self, prefix: str, page: Page) -> ListPoolItemsResponse:
-        request = ListPoolItemsRequest(pool=self._name, prefix=prefix, page=page)
+    async def _page(self, prefix: str, page: Page, with_deleted: bool = False) -> ListPoolItemsResponse:
+        request = ListPoolItemsRequest(pool=self._name, prefix=prefix, page=page, include_deleted=with_deleted)
         return await self._channel._on_leader(
             lambda route, headers: PoolsStub(route.channel).ListPoolItems(request, metadata=headers)
         )

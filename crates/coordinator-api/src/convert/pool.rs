@@ -32,7 +32,8 @@ impl_reads! {
         check name_lengths!(self.pool, self.prefix);
         check page::check(self.page.as_ref());
         let listed = image.pool(&self.pool).map(|pool| {
-            page::read_with(self.page.as_ref(), |page| pool.list_items(&self.prefix, page), |row| item(&pool, row))
+            let list = if self.include_deleted { PoolView::list_items_with_deleted } else { PoolView::list_items };
+            page::read_with(self.page.as_ref(), |page| list(&pool, &self.prefix, page), |row| item(&pool, row))
         });
         let (items, next_token) = listed.transpose()?.unwrap_or_default();
         respond { items, next_token }

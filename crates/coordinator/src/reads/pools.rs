@@ -153,8 +153,17 @@ impl PoolView {
         })
     }
 
-    /// Lists a page of [`Self::items`].
+    /// Lists the items whose keys start with `prefix`, without the deleted ones.
     pub fn list_items(&self, prefix: &str, page: &PageRequest) -> Result<Page<PoolItem>, Rejection> {
+        page.read(ITEMS, &self.metadata.rows, ITEMS.key(prefix), |item| item)
+    }
+
+    /// Lists a page of [`Self::items`].
+    pub fn list_items_with_deleted(
+        &self,
+        prefix: &str,
+        page: &PageRequest,
+    ) -> Result<Page<PoolItem>, Rejection> {
         // A token holds a key of `ITEMS`, so that it also works at a replica of the last release.
         let after = page.after(&ITEMS.key(prefix))?;
         let after = after.as_ref().map(|key| String::from_utf8_lossy(&key[1..]));

@@ -160,7 +160,7 @@ fn a_deleted_item_is_listed_until_its_handler_has_ended() {
         Vec::new(),
     );
     for _ in 0..3 {
-        let listed = test.pool().list_items("", &page).unwrap();
+        let listed = test.pool().list_items_with_deleted("", &page).unwrap();
         paged.extend(listed.items.into_iter().map(|item| item.key));
         page.token = listed.next_token;
     }
