@@ -162,7 +162,6 @@ fn command(environment: &Environment) -> clap::Command {
 }
 
 /// Runs the program.
-#[must_use]
 pub fn main() -> ExitCode {
     // `quorate run` starts this binary again as its watchdog process.
     if let Some(code) = quorate_supervisor::run_if_watchdog() {

@@ -172,7 +172,7 @@ impl Client {
         Sessions::new(self.handle.clone())
     }
 
-    /// Returns a handle for a pool of your own work items. A pool exists while it has an item or a worker.
+    /// Returns a handle for a pool of your own work items. A pool exists while it has an item, a worker or a policy.
     #[must_use]
     pub fn pool(&self, name: impl Into<String>) -> Pool {
         Pool::new(self.handle.clone(), name.into())

@@ -287,7 +287,8 @@ fn a_changed_byte_is_rejected_or_gives_a_usable_state() {
 #[test]
 fn a_cycle_of_pages_is_rejected() {
     let mut file = ETCD_3_5.to_vec();
-    for page in file.chunks_exact_mut(4_096).filter(|page| page[8..10] == [1, 0]) {
+    let (pages, _) = file.as_chunks_mut::<4_096>();
+    for page in pages.iter_mut().filter(|page| page[8..10] == [1, 0]) {
         // A branch page's first child becomes the page itself.
         page.copy_within(..8, 24);
     }

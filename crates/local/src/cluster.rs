@@ -282,13 +282,13 @@ fn cluster_ports(directory: &Path, replicas: usize) -> Result<Vec<Ports>, LocalE
             numbers
         }
     };
-    let to_ports = |chunk: &[u16]| Ports {
+    let to_ports = |chunk: &[u16; 4]| Ports {
         client: chunk[0],
         peer: chunk[1],
         liveness: chunk[2],
         http: chunk[3],
     };
-    Ok(numbers.chunks_exact(4).map(to_ports).collect())
+    Ok(numbers.as_chunks().0.iter().map(to_ports).collect())
 }
 
 fn read_ports(text: &str, replicas: usize) -> Option<Vec<u16>> {

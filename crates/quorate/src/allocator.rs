@@ -13,6 +13,7 @@ use std::sync::{Arc, Once};
 use std::thread;
 use std::time::Duration;
 
+use libmimalloc_sys::{mi_collect, mi_option_arena_purge_min_size, mi_option_set};
 use mimalloc::MiMalloc;
 use quorate_host::{ResidentMemory, memory_limit_bytes};
 use quorate_replica::ProcessMemory;
@@ -22,15 +23,6 @@ use crate::huge_pages::{self, HUGE_PAGE_BYTES};
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 /// The smallest range that mimalloc can return to the kernel.
 const SLICE_BYTES: usize = 64 << 10;
-/// The value of `mi_option_minimal_purge_size` in mimalloc 3.3. The bindings have no constant for it.
-const MINIMAL_PURGE_SIZE: libmimalloc_sys::mi_option_t = 44;
-/// False if a program selects mimalloc 2, whose options have other numbers.
-const HAS_KNOWN_OPTIONS: bool = libmimalloc_sys::_mi_option_last == 47;
-#[cfg(test)]
-const _: () = assert!(
-    HAS_KNOWN_OPTIONS,
-    "mimalloc has changed: look up the number of mi_option_minimal_purge_size in its mimalloc.h"
-);
 
 static IS_IN_USE: AtomicBool = AtomicBool::new(false);
 static RELEASES: AtomicU64 = AtomicU64::new(0);
@@ -98,10 +90,8 @@ fn configure(first_allocation: usize) {
 }
 
 fn set_purge_size(bytes: usize) {
-    if HAS_KNOWN_OPTIONS {
-        // Safety: this sets one integer in the allocator's option table; any thread may do so at any time.
-        unsafe { libmimalloc_sys::mi_option_set(MINIMAL_PURGE_SIZE, (bytes / 1024) as c_long) };
-    }
+    // Safety: this sets one integer in the allocator's option table; any thread may do so at any time.
+    unsafe { mi_option_set(mi_option_arena_purge_min_size, (bytes / 1024) as c_long) };
 }
 
 /// Returns free memory to the kernel: all of it if `force`, and otherwise what has been free for a second.
@@ -109,7 +99,7 @@ fn collect(force: bool) {
     // mimalloc ignores the call on a thread that has never allocated.
     drop(std::hint::black_box(Box::new(0_u8)));
     // Safety: any thread may call this at any time.
-    unsafe { libmimalloc_sys::mi_collect(force) };
+    unsafe { mi_collect(force) };
 }
 
 /// Gives up this thread's empty pages once after each release, for the next one. No other thread can do that.

@@ -137,10 +137,10 @@ fn decode(token: &str) -> Option<Vec<u8>> {
             .to_digit(16)
             .and_then(|digit| u8::try_from(digit).ok())
     };
-    let bytes: Option<Vec<u8>> = token
-        .as_bytes()
-        .chunks_exact(2)
-        .map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?))
+    let (pairs, _) = token.as_bytes().as_chunks();
+    let bytes: Option<Vec<u8>> = pairs
+        .iter()
+        .map(|&[high, low]| Some(digit(high)? << 4 | digit(low)?))
         .collect();
     let bytes = bytes?;
     let (&version, rest) = bytes.split_first()?;

@@ -23,6 +23,10 @@ static P521_SHA512: P521Verifier = P521Verifier(&SHA512, alg_id::ECDSA_SHA512);
 static P521_ALGORITHMS: [&dyn SignatureVerificationAlgorithm; 3] = [&P521_SHA256, &P521_SHA384, &P521_SHA512];
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but needs only a C compiler"
+    )]
     let ring = rustls::crypto::ring::default_provider();
     let WebPkiSupportedAlgorithms { all, mapping } = ring.signature_verification_algorithms;
     // In TLS 1.2 an ECDSA scheme names only the hash, so the key may be on any curve. TLS 1.3 uses only the

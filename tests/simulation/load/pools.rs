@@ -38,7 +38,7 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
 }
 
 async fn change_items(name: &str, pool: &Pool, context: &ClientContext, was_served: &mut bool) {
-    for round in 0.. {
+    for round in 0..u64::MAX {
         let (key, has_faults) = ((round % ITEMS).to_string(), now() < phases::faults_end());
         if has_faults && entropy::random_u64().is_multiple_of(4) {
             delete(name, &key, pool, &context.oracle).await;

@@ -20,7 +20,7 @@ impl KeyScope<'_> {
             Self::User(user) if user.contains('/') => Sha256::new_with_prefix(user).chain_update([0xff_u8]),
             Self::User(user) => Sha256::new_with_prefix(user).chain_update("/"),
         };
-        format!("{:.32x}", hash.chain_update(key).finalize())
+        base16ct::lower::encode_string(&hash.chain_update(key).finalize()[..16])
     }
 }
 

@@ -31,7 +31,7 @@ impl Reservation {
     /// The only request in flight is always accepted, so that a low limit rejects no message for ever.
     fn resize(&mut self, bytes: usize) -> Result<(), Status> {
         let mut fits = true;
-        let _ = self.health.request_bytes.fetch_update(Relaxed, Relaxed, |total| {
+        let _ = self.health.request_bytes.try_update(Relaxed, Relaxed, |total| {
             let others = total - self.bytes;
             fits = bytes <= self.bytes || others == 0 || others + bytes <= self.limit;
             Some(if fits { others + bytes } else { others })

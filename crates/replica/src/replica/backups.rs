@@ -31,7 +31,6 @@ impl Replica {
 
     /// Whether this replica's memory may hold the last copy of the data: it has lost its directory, and no intact
     /// leader responds. Beside such a leader, its data and its passwords may be outdated.
-    #[must_use]
     pub fn needs_rescue(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some((cluster, _)) = self.identity().filter(|_| self.has_lost_directory()) else {

@@ -32,7 +32,6 @@ impl Replica {
     }
 
     /// Requests the report of another member, over a connection that nothing else uses.
-    #[must_use]
     pub fn report_of<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<Vec<u8>, ReportError>> {
         Box::pin(async move {
             let unreachable = |why: &str| ReportError::Unreachable(why.to_owned());

@@ -37,7 +37,7 @@ impl CommitDemand {
     pub(super) fn count_append(&self) -> bool {
         let counted = self
             .appends_left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         counted.is_ok() || Arc::strong_count(&self.watchers) > 1
     }
 }

@@ -73,7 +73,6 @@ impl Forwarder {
     /// No handler sees the header, so none passes it on to a call of its own.
     ///
     /// Every response to a call with the header is protected from a mesh's retry, whichever replica serves it.
-    #[must_use]
     pub fn call(&self, mut request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
         let Some(header) = request.headers_mut().remove(HEADER) else {
             return self.0.routes.call(request);

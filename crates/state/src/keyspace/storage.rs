@@ -67,14 +67,14 @@ pub struct Put {
 }
 
 /// A copy of a key that a scan returns. The keys of the largest tables fit inline, without an allocation.
-pub type ScannedKey = SmallVec<[u8; 36]>;
+pub type ScannedKey = SmallVec<u8, 36>;
 
 #[inline]
 pub(crate) fn without_prefix(key: ScannedKey, bytes: usize) -> ScannedKey {
     if bytes == 0 {
         key
     } else {
-        ScannedKey::from_slice(&key[bytes..])
+        ScannedKey::from(&key[bytes..])
     }
 }
 

@@ -142,7 +142,7 @@ impl DiskLog {
                 self.add(Record::TruncateAfter(*keep))
             }
             LogWrite::Purge { upto, is_verified } => {
-                self.check_position(Some(*upto).filter(|_| !is_verified))?;
+                self.check_position((!is_verified).then_some(*upto))?;
                 self.add(Record::PurgeUpto(*upto))
             }
             LogWrite::Reset { upto, keep } => {

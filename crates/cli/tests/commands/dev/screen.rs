@@ -156,7 +156,9 @@ impl DevTerminal {
             // A worker's figure is `CHANNELS+SEGMENTS`. Ignore the segment count.
             let count = |assigned: &str| assigned.split('+').next().unwrap().parse::<usize>().unwrap();
             let assigned = words
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .map(|pair| (pair[0].to_owned(), count(pair[1])));
             if is_expected(&assigned.collect()) {
                 return;

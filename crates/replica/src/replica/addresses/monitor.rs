@@ -48,7 +48,7 @@ impl AddressMonitor {
     }
 
     async fn follow_moves(&self) {
-        for round in 1_u64.. {
+        for round in 1..u64::MAX {
             sleep(SEARCH_INTERVAL).await;
             let Some((own, peers)) = self.own_and_peers() else {
                 continue;

@@ -347,8 +347,8 @@ fn head([first, second]: SplitKey<'_>) -> Head {
 }
 
 pub(crate) fn join_key([first, second]: SplitKey<'_>) -> ScannedKey {
-    let mut key = ScannedKey::from_slice(first);
-    key.extend_from_slice(second);
+    let mut key = ScannedKey::from(first);
+    key.extend(second);
     key
 }
 
