@@ -67,8 +67,8 @@ func newConn(config Config, transport credentials.TransportCredentials) (*Conn, 
 		resendFor: time.Minute,
 	}
 	if config.User != "" {
-		spawn(&c.topology.watchers, func() { c.login.keepFresh(c.topology) })
-		spawn(&c.topology.watchers, func() { c.login.followPasswordFile(c.topology) })
+		c.topology.watchers.Go(func() { c.login.keepFresh(c.topology) })
+		c.topology.watchers.Go(func() { c.login.followPasswordFile(c.topology) })
 	}
 	return c, nil
 }

@@ -65,7 +65,7 @@ func (t *topology) startHurriedStream(conn *connection) {
 	}
 	ctx, cancel := context.WithCancel(t.hurry.ctx)
 	conn.hurriedStream = ctx
-	spawn(&t.watchers, func() {
+	t.watchers.Go(func() {
 		defer cancel()
 		// The connection's own stream reports any failure.
 		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, watchTopologyMethod)

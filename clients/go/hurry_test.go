@@ -80,7 +80,7 @@ func TestAnotherWorkerFollowsTheOldLeadersRedirectWithoutHurry(t *testing.T) {
 
 func TestTheWaitForTheStaggerCountsTowardsThePause(t *testing.T) {
 	const window = time.Hour
-	s := &session{Worker: Worker{TTL: 3 * window}, conn: newFake(t, Config{}).conn}
+	s := &session{TTL: 3 * window, conn: newFake(t, Config{}).conn}
 	s.resumeWithinMs.Store(uint64(window.Milliseconds()))
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -176,7 +176,7 @@ func (p *pathChooser) use(conn *connection) {
 	t.detour = detour
 	t.reroute()
 	route := t.route
-	spawn(&t.watchers, func() {
+	t.watchers.Go(func() {
 		ctx, cancel := context.WithCancel(p.ctx)
 		defer cancel()
 		go p.returnToDirectPath(ctx, detour)

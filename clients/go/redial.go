@@ -26,7 +26,7 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 		switch {
 		case held.isReporting():
 			if conn != nil {
-				spawn(&t.watchers, conn.close)
+				t.watchers.Go(conn.close)
 			}
 		case err == nil:
 			held.stop()
@@ -89,7 +89,7 @@ type watcher struct {
 func (t *topology) startWatcher(conn *connection, r *replica) *watcher {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &watcher{conn: conn, ctx: ctx}
-	spawn(&t.watchers, func() {
+	t.watchers.Go(func() {
 		w.err = t.watch(conn, r)
 		// The route must end before the connection closes, so that its calls fail as they do in a failover.
 		t.lose(r, w.err)

@@ -31,7 +31,7 @@ func TestSeedsChooseAClusterAsInTheOtherClients(t *testing.T) {
 	equal(t, len(examples) > 0, true)
 	for _, cells := range examples {
 		vote := newSeedVote(strings.Split(cells[1], ""))
-		for _, event := range strings.Fields(cells[2]) {
+		for event := range strings.FieldsSeq(cells[2]) {
 			if seed, cluster, isResponse := strings.Cut(event, "="); isResponse {
 				vote.record(seed, strings.TrimPrefix(cluster, "0"))
 			} else {

@@ -50,7 +50,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 	defer s.overdue.Stop()
 	s.expectRenewal()
 	s.overdue.Reset(probeAfter + s.busyFor)
-	spawn(&tasks, func() {
+	tasks.Go(func() {
 		if s.waitUntilLost(ctx, late) {
 			notify(own.silent)
 		}
@@ -87,7 +87,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 			}
 			s.connected.Store(true)
 			defer s.connected.Store(false)
-			spawn(&tasks, func() { s.send(ctx, stream, due) })
+			tasks.Go(func() { s.send(ctx, stream, due) })
 		case response.KeptAlive != nil:
 			if took := s.renewed(response.KeptAlive.ResumeWithinMs); took < s.TTL/keepaliveDivisor {
 				s.replacements.Store(0)

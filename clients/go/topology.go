@@ -192,7 +192,7 @@ func (t *topology) add(address string) *replica {
 		r := &replica{err: errors.New("no response yet"), redial: make(chan struct{}, 1), stop: stop}
 		t.replicas[address] = r
 		if ctx.Err() == nil {
-			spawn(&t.watchers, func() { t.keepConnected(ctx, address, r) })
+			t.watchers.Go(func() { t.keepConnected(ctx, address, r) })
 		}
 	}
 	return t.replicas[address]
@@ -222,7 +222,7 @@ func (t *topology) choosePath(leader *wire.LeaderHint) {
 	chooser := &pathChooser{topology: t, leader: leader}
 	chooser.ctx, t.stopChoosing = context.WithCancel(t.ctx)
 	if t.ctx.Err() == nil {
-		spawn(&t.watchers, chooser.run)
+		t.watchers.Go(chooser.run)
 	}
 }
 

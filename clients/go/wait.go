@@ -3,7 +3,6 @@ package quorate
 import (
 	"context"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -66,13 +65,4 @@ func notify(wake chan<- struct{}) {
 // jitter returns between half of the delay and all of it.
 func jitter(delay time.Duration) time.Duration {
 	return delay/2 + rand.N(delay/2+1)
-}
-
-// spawn is WaitGroup.Go, which needs Go 1.25.
-func spawn(group *sync.WaitGroup, task func()) {
-	group.Add(1)
-	go func() {
-		defer group.Done()
-		task()
-	}()
 }

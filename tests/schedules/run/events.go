@@ -42,7 +42,7 @@ func (e *events) reported(kind record.Kind, nodes ...*node) error {
 }
 
 func (e *events) note(host, format string, args ...any) {
-	e.journal.Add(record.Event{Process: record.Process{Host: host}, Kind: record.Note, Text: fmt.Sprintf(format, args...)})
+	e.journal.Add(record.Event{Host: host, Kind: record.Note, Text: fmt.Sprintf(format, args...)})
 }
 
 func (e *events) monitorLag() {

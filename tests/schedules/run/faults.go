@@ -99,7 +99,7 @@ func (r *runner) reportOnTime(kind record.Kind, fault schedule.Fault, due time.D
 
 // hit injects the part of a fault that is on the host itself. The returned function, if any, checks its effect and ends it.
 func (r *runner) hit(n *node, fault schedule.Fault) (heal func() error, err error) {
-	resumed := record.Event{Process: record.Process{Host: n.Name}, Kind: record.Resumed, Text: string(fault.Kind)}
+	resumed := record.Event{Host: n.Name, Kind: record.Resumed, Text: string(fault.Kind)}
 	switch fault.Kind {
 	case schedule.Pause:
 		return freeze(n.Cgroup, func() { r.journal.Add(resumed) })

@@ -27,12 +27,10 @@ func main() {
 		return
 	}
 	var workers sync.WaitGroup
-	for _, name := range strings.Split(os.Args[2], ",") {
-		workers.Add(1)
-		go func() {
-			defer workers.Done()
+	for name := range strings.SplitSeq(os.Args[2], ",") {
+		workers.Go(func() {
 			work(connect(), name)
-		}()
+		})
 	}
 	workers.Wait()
 }
