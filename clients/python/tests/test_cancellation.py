@@ -10,15 +10,6 @@ from quorate_worker.cancellation import CancellableTask
 REPEAT = 0.005
 
 
-async def ready():
-    pass
-
-
-async def backlog():
-    while True:
-        await asyncio.wait_for(ready(), 60)
-
-
 async def swallows():
     for _ in range(3):
         with contextlib.suppress(asyncio.CancelledError):
@@ -98,7 +89,7 @@ def saves(work, place=directly, is_cancelled_before=False):
         return loop.run_until_complete(test())
 
 
-@pytest.mark.parametrize("work", [idles, backlog, swallows, keeps_a_timeout])
+@pytest.mark.parametrize("work", [idles, swallows, keeps_a_timeout])
 def test_a_handler_stops_although_it_drops_cancellations(work):
     assert saves(work)
 

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import logging
-import sys
 
 import pytest
 from fake_cluster import with_channel
@@ -119,16 +118,12 @@ async def test_a_stuck_handler_ends_the_worker_only_once_its_item_is_lost(fake, 
 
 @with_channel()
 async def test_a_cancellation_that_a_child_task_drops_ends_the_worker_once_the_item_is_lost(fake, channel):
-    if sys.version_info >= (3, 12):
-        pytest.skip("`wait_for` keeps its cancellations")
     is_over = asyncio.Event()
-
-    async def ready():
-        pass
 
     async def child():
         while not is_over.is_set():
-            await asyncio.wait_for(ready(), 60)
+            with contextlib.suppress(asyncio.CancelledError):
+                await is_over.wait()
 
     async def handle(item):
         item.ready()

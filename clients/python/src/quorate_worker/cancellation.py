@@ -1,11 +1,11 @@
 """Cancels a handler so that it stops, and yet finishes its clean-up.
 
-One `Task.cancel` is too few: Python 3.11's `wait_for` drops a cancellation that arrives together with its result. Two are
+One `Task.cancel` is too few: the handler, or a library that it calls, can swallow a cancellation. Two are
 too many: the second interrupts a `finally`, and a program that exits has usually sent the first. So the task is cancelled
 only while no cancellation is in progress. One is in progress from its request until the handler has let go of the
 `CancelledError`, which a `finally` or `except` block holds on to.
 
-A cancellation that a child task drops looks like that child's clean-up, so it is not repeated. The handler is then stuck.
+A cancellation that a child task swallows looks like that child's clean-up, so it is not repeated. The handler is then stuck.
 """
 
 import asyncio
@@ -34,12 +34,11 @@ def holds_cancelled_error(coroutine: object) -> bool:
 class CancellableTask:
     def __init__(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._work = work
-        self._steps: Generator[Any, None, None] | None = None
+        self._steps: Generator[Any] | None = None
         # The task's count of cancellation requests when it last ran.
         self._requests_seen = 0
         self._interval = math.inf
         self._timer: asyncio.TimerHandle | None = None
-        self._is_repeating = False
         self.task = asyncio.create_task(self._run())
         self.task.add_done_callback(lambda _: self._stop_timer())
 
@@ -51,10 +50,11 @@ class CancellableTask:
             self._interval = repeat_after
             self._start_timer()
 
-    def _cancel_unless_in_progress(self) -> bool:
+    def _cancel_unless_in_progress(self) -> None:
         requests = self.task.cancelling()
         is_in_progress = requests > self._requests_seen or (requests > 0 and holds_cancelled_error(self._steps))
-        return not is_in_progress and self.task.cancel()
+        if not is_in_progress:
+            self.task.cancel()
 
     def _start_timer(self) -> None:
         self._stop_timer()
@@ -65,14 +65,14 @@ class CancellableTask:
             self._timer.cancel()
 
     def _repeat(self) -> None:
-        self._is_repeating = self._cancel_unless_in_progress()
+        self._cancel_unless_in_progress()
         self._start_timer()
 
     async def _run(self) -> None:
         await self
 
-    def __await__(self) -> Generator[Any, None, None]:
-        """Does what `await work()` does, and can interrupt the work before the event loop runs anything else."""
+    def __await__(self) -> Generator[Any]:
+        """Does what `await work()` does, and notes which cancellation requests the work has seen."""
         steps = self._steps = self._work().__await__()
         error: BaseException | None = None
         while True:
@@ -81,11 +81,6 @@ class CancellableTask:
             except StopIteration:
                 return
             error = None
-            # A `wait_for` whose result is always ready drops every `Task.cancel`, because its inner task runs first.
-            if self._is_repeating and type(awaited) is asyncio.Future and not holds_cancelled_error(steps):
-                self._is_repeating, error = False, asyncio.CancelledError()
-                awaited.cancel()
-                continue
             self._requests_seen = self.task.cancelling()
             try:
                 yield awaited

@@ -86,8 +86,7 @@ class PoolWorker:
 
         The item is released only when its task has ended. After an exception, the leader assigns the item again. A
         handler that returns keeps its item. Clean up in a `finally` or `except` block: a handler that goes on after it
-        has caught its cancellation is cancelled again. A task that it starts is not, so use `asyncio.timeout` there:
-        Python 3.11's `wait_for` can drop a cancellation.
+        has caught its cancellation is cancelled again. A task that it starts is not.
 
         The worker survives failovers, and opens a new session if it is fenced. It leaves the pool after `drain`, or at
         once if this call is cancelled. It raises `Rejected` if no retry can help.
