@@ -85,23 +85,24 @@ install_packages() {
 
 # python_packages NAME REQUIREMENT...: a virtual environment in $target/NAME with exactly these requirements.
 python_packages() (
-    local at=$target/$1
+    local at=$target/$1 wanted
     lock "$1"
     shift
-    [[ -f $at/installed && $(<"$at/installed") == "$*" ]] && return
+    wanted="$(python3 --version) $*"
+    [[ -f $at/installed && $(<"$at/installed") == "$wanted" ]] && return
     python3 -m venv --clear "$at"
     "$at/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: "$@"
-    echo "$*" >"$at/installed"
+    echo "$wanted" >"$at/installed"
 )
 
 # The linters, and the libraries of tests/api/interfaces.
 install_python_lint() {
-    python_packages python-lint ruff==0.17.8 mypy==2.5.0 griffe==2.4.1 protobuf==7.37.1 types-protobuf==7.37.0.20261223
+    python_packages python-lint ruff==0.17.8 mypy==2.5.0 griffe==2.5.0 protobuf==7.37.1 types-protobuf==7.37.0.20261227
 }
 
 vector_db_libraries() {
-    python_packages vector-db faiss-cpu==1.16.1 grpcio==1.86.1 numpy==2.4.6 protobuf==7.37.1 pyarrow==27.0.0 pymilvus==3.0.5 \
-        hatchling==1.33.0 mypy==2.5.0 pytest==9.2.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223
+    python_packages vector-db faiss-cpu==1.16.1 grpcio==1.86.1 numpy==2.6.0 protobuf==7.37.1 pyarrow==27.0.0 pymilvus==3.0.5 \
+        hatchling==1.33.0 mypy==2.5.0 pytest==9.2.0 types-grpcio==1.86.1.20261226 types-protobuf==7.37.0.20261227
 }
 
 # Builds the example database as its README does, into $target/vector-db, with pinned libraries and its test tools.
@@ -110,9 +111,17 @@ install_vector_db() {
     "$target/vector-db/bin/pip" install --quiet --disable-pip-version-check ./examples/vector-db
 }
 
+# The client of Milvus 2.3, in $target/pymilvus. Its requirements.txt says why it is installed apart.
+install_pymilvus() {
+    local requirements
+    mapfile -t requirements < <(grep -v '^#' benches/milvus/requirements.txt)
+    python_packages pymilvus "${requirements[@]}"
+    "$target/pymilvus/bin/pip" install --quiet --disable-pip-version-check --no-deps pymilvus==2.3.7
+}
+
 workers_libraries() {
-    python_packages workers grpcio==1.86.1 protobuf==7.37.1 grpcio-tools==1.86.0 mypy-protobuf==5.1.0 \
-        hatchling==1.33.0 mypy==2.5.0 pytest==9.2.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223
+    python_packages workers grpcio==1.86.1 protobuf==7.37.1 grpcio-tools==1.86.1 mypy-protobuf==5.1.0 \
+        hatchling==1.33.0 mypy==2.5.0 pytest==9.2.0 types-grpcio==1.86.1.20261226 types-protobuf==7.37.0.20261227
 }
 
 # Builds the Python and Go workers of tests/workers and examples/scheduler, into $target/workers.
@@ -173,16 +182,9 @@ need_protoc() {
     [[ -f /usr/include/google/protobuf/descriptor.proto ]] || install_packages libprotobuf-dev
 }
 
-# A Go that is new enough for tests/schedules. Without micromamba this needs Debian 13, whose Go fetches the version in go.mod.
 need_go() {
     export CGO_ENABLED=0
-    ! go -C tests/schedules list -m >/dev/null 2>&1 || return 0
-    if command -v micromamba >/dev/null; then
-        conda_package go-nocgo=1.26
-    else
-        need go=golang-go
-    fi
-    go -C tests/schedules list -m >/dev/null || { echo "$0: needs Go 1.26, or micromamba to install it" >&2; exit 1; }
+    go -C tests list -m >/dev/null || { echo "$0: needs Go 1.27" >&2; exit 1; }
 }
 
 # A machine that cannot download the pinned toolchain may have it, or a later one, under the name `stable`.
@@ -206,9 +208,9 @@ need_etcd() {
 tools() {
     mkdir -p "$target"
     rust_toolchain
-    need cc=gcc ps=procps python3=python3 setpriv=util-linux
+    need cc=gcc ps=procps setpriv=util-linux
     [[ -f /usr/include/stdlib.h ]] || install_packages libc6-dev
     need_protoc
-    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { echo "$0: needs Python 3.15 as python3" >&2; exit 1; }
     cargo fetch --locked --quiet
 }

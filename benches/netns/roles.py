@@ -32,7 +32,7 @@ def main() -> int:
     scenarios = parser.add_subparsers(dest="scenario", required=True)
     scenarios.add_parser("failover", help=role_failover.__doc__).add_argument("--rounds", type=int, default=9)
     scenarios.add_parser("faults", help=role_faults.__doc__).add_argument("--count", type=int, default=200)
-    milvus = scenarios.add_parser("milvus", help="A standalone Milvus moves between the hosts. Needs benches/milvus/requirements.txt.")
+    milvus = scenarios.add_parser("milvus", help="A standalone Milvus moves between the hosts. Needs the setup of benches/milvus/README.md.")
     milvus.add_argument("--milvus", type=Path, required=True, help="the directory that benches/milvus/install.py has filled")
     options = parser.parse_args()
     with ExitStack() as stack:

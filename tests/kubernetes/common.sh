@@ -5,7 +5,7 @@ source .ci/common.sh
 
 need_kubernetes
 need openssl=openssl pkill=procps strip=binutils
-python_packages grpcio grpcio==1.86.0 grpcio-tools==1.86.0
+python_packages grpcio grpcio==1.86.1 grpcio-tools==1.86.1
 conda_package kubernetes-helm=4
 
 # image BINARY NAME:TAG

@@ -14,7 +14,7 @@ import urllib.request
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 HOST = "127.0.0.1"
 # Only a hang takes this long, even on a busy machine.
@@ -27,7 +27,6 @@ OPEN_PORTS = ("env", "QUORATE_OPEN_PEER_PORT=true", "QUORATE_OPEN_CLIENT_PORT=tr
 _UNUSED_PORTS = random.sample(range(10_000, 30_000), 20_000)
 
 Command = Sequence[str | Path]
-T = TypeVar("T")
 
 
 def free_port() -> int:
@@ -46,7 +45,7 @@ def fetch(url: str, body: object = None, timeout: float = TIMEOUT_SECONDS) -> st
         return str(response.read().decode())
 
 
-def wait_for(what: object, probe: Callable[[], T | None], *errors: type[Exception], timeout: float = TIMEOUT_SECONDS, pause: float = 0.2) -> T:
+def wait_for[T](what: object, probe: Callable[[], T | None], *errors: type[Exception], timeout: float = TIMEOUT_SECONDS, pause: float = 0.2) -> T:
     """Returns the first true result of `probe`. Until then, `errors` mean that a server is not ready yet."""
     deadline, last_error = time.monotonic() + timeout, None
     while time.monotonic() < deadline:

@@ -3,8 +3,7 @@ source .ci/common.sh
 ((EUID == 0)) || { echo "$0: needs root" >&2; exit 1; }
 
 need debootstrap=debootstrap ip=iproute2 iptables=iptables strip=binutils
-mapfile -t requirements < <(grep -v '^#' benches/milvus/requirements.txt)
-python_packages pymilvus "${requirements[@]}"
+install_pymilvus
 python=$target/pymilvus/bin/python
 [[ -x $target/milvus/bin/milvus ]] || "$python" benches/milvus/install.py "$target/milvus"
 

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from grpc import StatusCode
 from grpc.aio import AioRpcError
@@ -26,10 +25,9 @@ FINAL_CODES = {
     StatusCode.UNAUTHENTICATED,
     StatusCode.UNIMPLEMENTED,
 }
-Result = TypeVar("Result")
 Headers = tuple[tuple[str, str | bytes], ...]
 # Uses the leader once, and sends these headers.
-Attempt = Callable[[Route, Headers], Awaitable[Result]]
+type Attempt[Result] = Callable[[Route, Headers], Awaitable[Result]]
 
 
 class Attempts:
@@ -48,17 +46,17 @@ class Attempts:
             self._delay_max = min(timers.REOPEN_MAX, session_ttl / timers.KEEPALIVE_DIVISOR)
         self._last_error = ""
 
-    async def call(self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
+    async def call[Result](self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
         """Resends a call that was not executed and, if it is repeatable, one whose outcome is unknown."""
         with self._topology.hurry.waiting():
             return await self._call(attempt, deadline, repeatable)
 
-    async def repeat(self, attempt: Attempt[Result], is_urgent: bool = True) -> Result:
+    async def repeat[Result](self, attempt: Attempt[Result], is_urgent: bool = True) -> Result:
         """Runs something that is safe to repeat until it returns or is rejected."""
         with self._topology.hurry.waiting() if is_urgent else contextlib.nullcontext():
             return await self._repeat(attempt)
 
-    async def _call(self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
+    async def _call[Result](self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
         unsettled = 0
         while True:
             route, headers = await self._begin_before(deadline)
@@ -82,7 +80,7 @@ class Attempts:
                     raise
                 await self._back_off(route, error)
 
-    async def _repeat(self, attempt: Attempt[Result]) -> Result:
+    async def _repeat[Result](self, attempt: Attempt[Result]) -> Result:
         while True:
             try:
                 route, headers = await self._begin()

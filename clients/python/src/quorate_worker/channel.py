@@ -6,7 +6,7 @@ from typing import Any, Self
 
 import grpc
 
-from .attempts import Attempt, Attempts, Headers, Result
+from .attempts import Attempt, Attempts, Headers
 from .call import Accepted, Call, time_until
 from .config import Login, Tls, read_environment
 from .dial import Options
@@ -91,7 +91,9 @@ class LeaderChannel(grpc.aio.Channel):
     def stream_stream(self, method: str, *args: Any, **kwargs: Any) -> Any:
         return self._method(method, lambda to: to.stream_stream(method, *args, **kwargs), streams="requests")
 
-    async def _on_leader(self, attempt: Attempt[Result], session_ttl: float = 0, is_urgent: bool = True) -> Result:
+    async def _on_leader[Result](
+        self, attempt: Attempt[Result], session_ttl: float = 0, is_urgent: bool = True
+    ) -> Result:
         """Runs `attempt` until it returns or is rejected. A new leader cancels it and starts it again."""
         return await Attempts(self._topology, self._token, session_ttl).repeat(attempt, is_urgent)
 

@@ -1,7 +1,6 @@
 """Calls the coordinator API, and applies each write at most once. See docs/internals/client-protocol.md."""
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import grpc
 from quorate.v1.client_pb2_grpc import ClientsStub
@@ -19,11 +18,10 @@ from .channel import LeaderChannel
 from .config import Login, Tls
 from .dial import Options
 from .topology import Route
-from .writes import ATTEMPT_SECONDS, Response, Write
+from .writes import ATTEMPT_SECONDS, WriteRequest
 
 # For channels between workers. By default, gRPC waits up to two minutes before it redials a server that was down.
 CHANNEL_OPTIONS = [("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 500)]
-Request = TypeVar("Request")
 
 
 class Replica:
@@ -59,16 +57,16 @@ class Coordinator(LeaderChannel):
         super().__init__(seeds, tls=tls, login=login, request_ids=request_ids, options=options)
         self._leader: Replica | None = None
 
-    async def read(
-        self, method: "Callable[[Replica], grpc.aio.UnaryUnaryMultiCallable[Request, Response]]", request: Request
+    async def read[Request, Response](
+        self, method: Callable[[Replica], grpc.aio.UnaryUnaryMultiCallable[Request, Response]], request: Request
     ) -> Response:
         """Makes a call that is safe to repeat."""
         return await self._on_leader(
             lambda route, headers: method(self._services(route))(request, timeout=ATTEMPT_SECONDS, metadata=headers)
         )
 
-    async def write(
-        self, method: "Callable[[Replica], grpc.aio.UnaryUnaryMultiCallable[Write, Response]]", request: Write
+    async def write[Write: WriteRequest, Response](
+        self, method: Callable[[Replica], grpc.aio.UnaryUnaryMultiCallable[Write, Response]], request: Write
     ) -> Response:
         """Makes a call with a request id, so that it is applied once however often it is resent."""
         return await self._writes.send(lambda route: method(self._services(route)), request)

@@ -16,7 +16,7 @@ class ItemCopy:
     key: str
     payload: bytes
     weight: int
-    _run: "CopyRun | None" = field(default=None, repr=False, compare=False)
+    _run: CopyRun | None = field(default=None, repr=False, compare=False)
 
     @property
     def is_cancelled(self) -> bool:
@@ -44,7 +44,7 @@ CopyHandler = Callable[[ItemCopy], Awaitable[None]]
 class CopyRun(Run):
     """A run that begins as a copy. Until its promotion, `token` is the copy's id."""
 
-    def __init__(self, order: RunOrder, table: RunTable, older: "list[CopyRun]") -> None:
+    def __init__(self, order: RunOrder, table: RunTable, older: list[CopyRun]) -> None:
         super().__init__(order, table)
         self.is_copy = True
         self._older = [run._work.task for run in older if run._work]

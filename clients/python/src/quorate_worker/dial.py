@@ -32,7 +32,7 @@ class ReplicaStopping(ConnectionError):
 @dataclass(eq=False)
 class Connection:
     channel: grpc.aio.Channel
-    reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]"
+    reports: grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]
     first_report: Topology
     # The replica's id for the connection.
     id: int = 0
@@ -132,7 +132,7 @@ async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str | byte
     return Connection(channel, reports, first_report, connection_id, is_operator_port=is_operator_port)
 
 
-async def _read_report(reports: "grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]") -> Topology:
+async def _read_report(reports: grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]) -> Topology:
     report = await reports.read()
     if not isinstance(report, Topology):
         raise ReplicaStopping("closed the stream")

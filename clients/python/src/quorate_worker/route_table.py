@@ -112,7 +112,7 @@ class RouteTable:
         finally:
             stream.cancel()
 
-    async def _update(self, stream: "grpc.aio.UnaryStreamCall[WatchRoutesRequest, WatchRoutesResponse]") -> bool:
+    async def _update(self, stream: grpc.aio.UnaryStreamCall[WatchRoutesRequest, WatchRoutesResponse]) -> bool:
         """Applies the responses up to the next position. Returns False if the stream ends first."""
         items = self.items
         changes: dict[str, Owner | None] = {}

@@ -4,14 +4,12 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from .errors import Rejected
 from .route_table import Owner, RouteTable
 
 # How long a failed call waits for another owner before it gets the same one again.
 SAME_OWNER_PAUSE_SECONDS = 0.1
-Result = TypeVar("Result")
 
 
 class NoSuchItem(LookupError):
@@ -36,7 +34,7 @@ class Routes:
     def __init__(self, table: RouteTable, get_item: Callable[[str], Awaitable[object]]) -> None:
         self._table, self._get_item = table, get_item
 
-    async def call(self, key: str, attempt: Callable[[Owner], Awaitable[Result]]) -> Result:
+    async def call[Result](self, key: str, attempt: Callable[[Owner], Awaitable[Result]]) -> Result:
         """Runs `attempt` with the item's owner, so that the request is executed at most once.
 
         It waits while there is no ready owner, and repeats only an attempt that raises `NotExecuted`. Once a later
@@ -46,7 +44,7 @@ class Routes:
             return finished.result()
         raise OwnerChanged(f"the item {key!r} moved or was deleted before its owner responded")
 
-    async def call_idempotent(
+    async def call_idempotent[Result](
         self,
         key: str,
         attempt: Callable[[Owner], Awaitable[Result]],
@@ -86,7 +84,7 @@ class Routes:
         """The seconds since a replica last confirmed that the table is current. Normally at most one."""
         return time.monotonic() - self._table.current_at
 
-    async def _repeat(
+    async def _repeat[Result](
         self,
         key: str,
         attempt: Callable[[Owner], Awaitable[Result]],
@@ -116,7 +114,9 @@ class Routes:
             if error.reason != "INVALID_ARGUMENT":
                 raise
 
-    async def _run_until(self, condition: Callable[[], bool], work: Awaitable[Result]) -> asyncio.Future[Result] | None:
+    async def _run_until[Result](
+        self, condition: Callable[[], bool], work: Awaitable[Result]
+    ) -> asyncio.Future[Result] | None:
         """Returns the finished work, or None if it was cancelled because the table met the condition."""
         working, waiting = asyncio.ensure_future(work), asyncio.create_task(self._table.wait(condition))
         try:

@@ -32,7 +32,7 @@ class Item:
     weight: int
     # Higher than that of every earlier owner of the key. Pass it to whatever the handler writes to.
     token: int
-    _run: "Run | None" = field(default=None, repr=False, compare=False)
+    _run: Run | None = field(default=None, repr=False, compare=False)
 
     @property
     def is_cancelled(self) -> bool:
@@ -89,7 +89,7 @@ ItemHandler = Callable[[Item], Awaitable[None]]
 class Run:
     """The work on one item under one token."""
 
-    def __init__(self, order: RunOrder, table: "RunTable") -> None:
+    def __init__(self, order: RunOrder, table: RunTable) -> None:
         self.loop = asyncio.get_running_loop()
         self.loading_at: float | None = None
         self.key, self.token = order.key, order.token

@@ -15,7 +15,7 @@ class View:
     addresses: Mapping[int, str] = field(default_factory=dict)
     last_segment_id: int = 0
 
-    def updated(self, update: ShardView) -> "View":
+    def updated(self, update: ShardView) -> View:
         base = View() if update.anew else self
         segments = {**base.segments, **{segment.segment_id: segment for segment in update.segments}}
         for segment_id in update.gone_segment_ids:

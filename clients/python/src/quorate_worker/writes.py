@@ -3,7 +3,7 @@
 import asyncio
 import os
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import grpc
 from quorate.v1.client_pb2 import RegisterRequest
@@ -23,10 +23,6 @@ class WriteRequest(Protocol):
     def request(self) -> RequestId: ...
 
 
-Write = TypeVar("Write", bound=WriteRequest)
-Response = TypeVar("Response")
-
-
 class Writes:
     def __init__(self, topology: Topology, token: Token | None) -> None:
         self._topology, self._token = topology, token
@@ -37,8 +33,8 @@ class Writes:
         self._in_flight: set[int] = set()
         self._finished = asyncio.Event()
 
-    async def send(
-        self, method: "Callable[[Route], grpc.aio.UnaryUnaryMultiCallable[Write, Response]]", request: Write
+    async def send[Write: WriteRequest, Response](
+        self, method: Callable[[Route], grpc.aio.UnaryUnaryMultiCallable[Write, Response]], request: Write
     ) -> Response:
         maybe_executed = 0
 

@@ -18,7 +18,7 @@ class Hits:
     distances: NDArray[np.float32]
 
     @staticmethod
-    def merge(parts: Sequence["Hits"], query: node_pb2.Query) -> "Hits":
+    def merge(parts: Sequence[Hits], query: node_pb2.Query) -> Hits:
         """Does not remove duplicates: a view covers each row exactly once."""
         count = len(decode_vectors(query.vectors, query.dimension))
         ids = np.hstack([np.empty((count, 0), np.int64), *(part.ids for part in parts)])
@@ -27,7 +27,7 @@ class Hits:
         return Hits(np.take_along_axis(ids, best, axis=1), np.take_along_axis(distances, best, axis=1))
 
     @staticmethod
-    def decode(message: node_pb2.Hits) -> "Hits":
+    def decode(message: node_pb2.Hits) -> Hits:
         ids, distances = np.frombuffer(message.ids, "<i8"), np.frombuffer(message.distances, "<f4")
         return Hits(ids.reshape(message.queries, -1), distances.reshape(message.queries, -1))
 

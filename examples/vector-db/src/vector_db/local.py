@@ -8,13 +8,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 REPLICAS = ("a", "b", "c")
 WORKERS = tuple(f"{kind}-{number}" for kind in ("proxy", "data", "index", "query") for number in (1, 2))
 HOST = "127.0.0.1"
 WAIT_SECONDS = 120
-Result = TypeVar("Result")
 
 
 def free_ports() -> Iterator[int]:
@@ -76,7 +75,7 @@ class LocalCluster:
         output = subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
         return [json.loads(line) for line in output.splitlines()]
 
-    def wait_for(self, what: str, condition: Callable[[], Result | None]) -> Result:
+    def wait_for[Result](self, what: str, condition: Callable[[], Result | None]) -> Result:
         deadline = time.monotonic() + WAIT_SECONDS
         while not (result := condition()):
             for name, process in self.processes.items():

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 from vector_db_rpc.node_pb2_grpc import DataNodeStub, QueryNodeStub
@@ -12,9 +12,6 @@ from quorate_worker import CHANNEL_OPTIONS
 from .errors import Invalid, Unavailable
 
 MESSAGE_OPTIONS = [("grpc.max_receive_message_length", 256 << 20)]
-Node = TypeVar("Node")
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
 
 class Peer:
@@ -29,7 +26,7 @@ def peer(address: str) -> Peer:
     return Peer(address)
 
 
-async def response_of(call: Awaitable[Response]) -> Response:
+async def response_of[Response](call: Awaitable[Response]) -> Response:
     """Turns a gRPC status into an exception."""
     try:
         return await call
@@ -38,12 +35,12 @@ async def response_of(call: Awaitable[Response]) -> Response:
         raise kind(error.details()) from None
 
 
-def rpc(
+def rpc[Node, Request, Response](
     method: Callable[[Node, Request], Awaitable[Response]],
 ) -> Callable[[Node, Request, Any], Coroutine[Any, Any, Response]]:
     """Makes a gRPC handler of a method, and turns its exceptions into a gRPC status."""
 
-    async def handler(node: Node, request: Request, context: "grpc.aio.ServicerContext[Request, Response]") -> Response:
+    async def handler(node: Node, request: Request, context: grpc.aio.ServicerContext[Request, Response]) -> Response:
         try:
             return await method(node, request)
         except Invalid as error:

@@ -162,10 +162,10 @@ class Proxy:
         return list((await self._read(lambda q: q.index.ListIndexes, request)).indexes)
 
 
-def method_handler(proxy: Proxy, name: str, request_type: Any, response_type: Any) -> "grpc.RpcMethodHandler[Any, Any]":
+def method_handler(proxy: Proxy, name: str, request_type: Any, response_type: Any) -> grpc.RpcMethodHandler[Any, Any]:
     """Milvus reports errors in the response, not as a gRPC status."""
 
-    async def handle(request: Message, context: "grpc.aio.ServicerContext[Message, Message]") -> Any:
+    async def handle(request: Message, context: grpc.aio.ServicerContext[Message, Message]) -> Any:
         if not hasattr(proxy, name):
             await context.abort(
                 grpc.StatusCode.UNIMPLEMENTED, f"not implemented: {name}, in Quorate's example database"

@@ -3,7 +3,6 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from quorate.v1.catalog_pb2 import Collection
 from quorate.v1.data_pb2 import Channel, ListChannelsRequest
@@ -20,10 +19,9 @@ from .rows import Rows
 RETRY_SECONDS = 30
 RETRY_PAUSE_SECONDS = 0.05
 FIRST_ATTEMPT_SECONDS = 2.0
-Result = TypeVar("Result")
 
 
-async def with_retries(attempt: Callable[[], Awaitable[Result]]) -> Result:
+async def with_retries[Result](attempt: Callable[[], Awaitable[Result]]) -> Result:
     """Waits out a takeover. The timeout gets an attempt away from a frozen worker, and grows for slow requests."""
     loop = asyncio.get_running_loop()
     give_up, timeout = loop.time() + RETRY_SECONDS, FIRST_ATTEMPT_SECONDS

@@ -20,7 +20,7 @@ class Fields:
     vector: Field
 
     @staticmethod
-    def of(schema: Schema) -> "Fields":
+    def of(schema: Schema) -> Fields:
         keys = [f for f in schema.fields if f.primary_key and f.data_type == DATA_TYPE_INT64]
         vectors = [f for f in schema.fields if f.data_type == DATA_TYPE_FLOAT_VECTOR and not f.nullable]
         if (len(keys), len(vectors), len(schema.fields)) != (1, 1, 2):
@@ -38,15 +38,15 @@ class Rows:
     def __len__(self) -> int:
         return len(self.ids)
 
-    def __getitem__(self, selection: slice | NDArray[np.bool_]) -> "Rows":
+    def __getitem__(self, selection: slice | NDArray[np.bool_]) -> Rows:
         return Rows(self.ids[selection], self.vectors[selection])
 
     @staticmethod
-    def join(parts: Sequence["Rows"]) -> "Rows":
+    def join(parts: Sequence[Rows]) -> Rows:
         return Rows(np.concatenate([part.ids for part in parts]), np.concatenate([part.vectors for part in parts]))
 
     @staticmethod
-    def decode(message: node_pb2.Rows) -> "Rows":
+    def decode(message: node_pb2.Rows) -> Rows:
         return Rows(np.frombuffer(message.ids, "<i8"), decode_vectors(message.vectors, message.dimension))
 
     def encode(self) -> node_pb2.Rows:

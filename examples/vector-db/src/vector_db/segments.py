@@ -41,7 +41,7 @@ class Segments:
     @staticmethod
     async def open(
         coordinator: Coordinator, storage: Storage, collection_id: int, progress: Callable[[], None] = lambda: None
-    ) -> "Segments":
+    ) -> Segments:
         request = DescribeCollectionRequest(collection_id=collection_id)
         collection = (await coordinator.read(lambda q: q.root.DescribeCollection, request)).collection
         progress()
