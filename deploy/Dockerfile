@@ -3,7 +3,7 @@
 # With a binary at hand, Dockerfile.binary needs no compiler. Both end in the same image (deploy/check compares them).
 
 # Both must have the same C library, or the base a newer one.
-ARG BUILDER=docker.io/library/rust:1.95-bookworm
+ARG BUILDER=docker.io/library/rust:1.100-bookworm
 # Any base with glibc and a shell.
 ARG BASE=docker.io/library/debian:bookworm-slim
 

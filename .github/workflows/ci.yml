@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 120
     # The gate installs Debian packages, so it needs Debian and root.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests kill processes, and something must reap the orphans.
       options: --init
     steps:
@@ -26,6 +26,14 @@ jobs:
         with:
           go-version-file: tests/go.mod
           cache-dependency-path: "**/go.sum"
+      # The builds of actions/setup-python need the runner's C library, which is newer than the container's.
+      - uses: astral-sh/setup-uv@v7
+      - name: Install the Python of .python-version
+        env:
+          UV_PYTHON_INSTALL_DIR: /opt/python
+        run: |
+          uv python install
+          dirname "$(realpath "$(uv python find --managed-python)")" >>"$GITHUB_PATH"
       - name: Let git read a checkout that another user owns
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

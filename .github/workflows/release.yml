@@ -32,7 +32,7 @@ jobs:
       # The runner's C library is newer than that of Debian 12, the image's base.
       - name: Build the binary on Debian 12
         run: |
-          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/src" --workdir /src rust:1.95.0-bookworm \
+          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/src" --workdir /src rust:1.100.1-bookworm \
             cargo build --release --locked -p quorate-cli
       - run: deploy/release --binary target/release/quorate --out target/release-files
       - uses: actions/upload-artifact@v6

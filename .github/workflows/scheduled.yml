@@ -44,7 +44,7 @@ jobs:
         stage: ${{ fromJSON(needs.select.outputs.stages) }}
     # The stages install Debian packages, and create namespaces and loop devices.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
@@ -56,6 +56,14 @@ jobs:
         with:
           go-version-file: tests/go.mod
           cache-dependency-path: "**/go.sum"
+      # The builds of actions/setup-python need the runner's C library, which is newer than the container's.
+      - uses: astral-sh/setup-uv@v7
+      - name: Install the Python of .python-version
+        env:
+          UV_PYTHON_INSTALL_DIR: /opt/python
+        run: |
+          uv python install
+          dirname "$(realpath "$(uv python find --managed-python)")" >>"$GITHUB_PATH"
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

@@ -3,7 +3,7 @@
 #   docker build -f examples/scheduler/Dockerfile -t scheduler:0.1.0 .
 #   helm install scheduler deploy/helm/quorate --set 'image.repository=scheduler,image.tag=0.1.0,command={scheduler}'
 
-ARG BUILDER=docker.io/library/rust:1.95-bookworm
+ARG BUILDER=docker.io/library/rust:1.100-bookworm
 # Use the release that the program embeds, because a restore writes the program's data directory.
 ARG QUORATE_IMAGE=quorate:0.10.0
 
