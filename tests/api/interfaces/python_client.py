@@ -53,5 +53,7 @@ def _classes(member: Definition) -> Iterator[tuple[str, Definition]]:
     for place, annotation in annotations.items():
         if isinstance(annotation, griffe.Expr) and not place.startswith("_"):
             paths = [part.canonical_path for part in annotation.iterate(flat=True) if isinstance(part, griffe.ExprName)]
+            # A type parameter has a path such as `function[T]`, but is no member.
+            paths = [path for path in paths if "[" not in path]
             own = [target.modules_collection[path] for path in paths if path.startswith(f"{target.package.name}.")]
             yield from ((f"{place} {index}", each) for index, each in enumerate(own) if each.is_class)

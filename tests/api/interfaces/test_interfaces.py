@@ -165,11 +165,12 @@ class Interfaces(unittest.TestCase):
         self.check(python_client, PYTHON, lambda case: {"p/__init__.py": init, "p/«a¦b».py": case}, "p")
         exports = [("«A¦C» = B = 1; __all__ = [«'A', ¦»'B']", "p.A"), ("A = B = 1; __all__ = [«'A', ¦»'B']", "p.A")]
         exports += [("A = B = 1; __all__ = [«¦'A', »'B']", None)]
+        exports += [("def f[T](a: T) -> T: ...\n__all__ = ['f']", None)]
         self.check(python_client, exports, lambda case: {"p/__init__.py": case}, "p")
 
     def test_go_client(self):
         files = {
-            "go.mod": "module p\ngo 1.26",
+            "go.mod": "module p\ngo 1.27",
             "p.go": "\n".join(["package p", *(case for case, _ in GO)]),
             "internal/a/a.go": "package a; func «F¦G»() {}",
         }
