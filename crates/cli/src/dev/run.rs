@@ -58,6 +58,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
         directory: dir.path().display().to_string(),
         workers: arguments.worker_count(),
         has_load: !arguments.empty,
+        is_debug_build: cfg!(debug_assertions),
     });
     let result = run_cluster(arguments, port, &dir, &mut ui, &mut state, &mut signals).await;
     let kept = (!dir.is_temporary()).then(|| dir.path().display().to_string());

@@ -26,6 +26,7 @@ const ABBREVIATIONS: [(&str, &str); 6] = [
     ("acknowledged", "ack"),
 ];
 const KEY_HELP: &str = "1-5:pick k:kill K:leader w:worker s:pause c:resume t:stop r:start l:lead q:quit";
+const DEBUG_BUILD: &str = "  unoptimised build; for real times: cargo run --release -- bench failover";
 pub(super) const EMPTY_HINT: &str = "use --empty for an idle cluster";
 pub(super) const NO_LOAD: &str = "no simulated workers, collections or load (--empty)";
 
@@ -42,7 +43,7 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     lines.extend(load(state, width));
     lines.push(Line::default());
     lines.extend(failover(state, width));
-    lines.push(Line::default());
+    lines.push(build_note(state).unwrap_or_default());
     lines.truncate(height.saturating_sub(1));
     let free_rows = height.saturating_sub(lines.len() + 1);
     let skip = state.messages.len().saturating_sub(free_rows);
@@ -70,6 +71,7 @@ pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
     lines.extend(table::table(state, width, false));
     lines.extend(load(state, width));
     lines.extend(failover(state, usize::MAX));
+    lines.extend(build_note(state));
     lines.extend(Some(warnings(state)).filter(|line| line.width() > 0));
     lines
 }
@@ -272,6 +274,11 @@ fn failover(state: &State, width: usize) -> Vec<Line> {
         waited,
         abbreviate_to_fit(steps, width),
     ]
+}
+
+fn build_note(state: &State) -> Option<Line> {
+    let is_slow = state.settings.is_debug_build;
+    is_slow.then(|| Line::new(Style::Warn, DEBUG_BUILD))
 }
 
 fn abbreviate_to_fit(steps: Line, width: usize) -> Line {

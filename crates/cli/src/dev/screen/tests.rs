@@ -14,6 +14,7 @@ fn state(replicas: usize) -> State {
         directory: "/tmp/quorate-dev-Abc123".to_owned(),
         workers: 4,
         has_load: true,
+        is_debug_build: false,
     });
     state.console_address = "127.0.0.1:15007".to_owned();
     let names = ["a", "b", "c", "d", "e"];
@@ -164,6 +165,16 @@ fn an_empty_cluster_shows_no_counters_and_waits_for_no_write_after_a_failover() 
         text.contains("failover a -> b, term 2, crash: the outage is not measured"),
         "{text}"
     );
+}
+
+#[test]
+fn only_an_unoptimised_build_names_the_command_for_real_times() {
+    for is_debug_build in [false, true] {
+        let mut state = state(5);
+        state.settings.is_debug_build = is_debug_build;
+        let lines = rendered(&state, 80, 24);
+        assert_eq!(lines.iter().any(|line| line == DEBUG_BUILD), is_debug_build);
+    }
 }
 
 #[test]

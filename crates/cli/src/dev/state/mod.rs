@@ -48,6 +48,7 @@ pub(super) struct Settings {
     pub(super) workers: usize,
     /// False with `--empty`.
     pub(super) has_load: bool,
+    pub(super) is_debug_build: bool,
 }
 
 /// Everything that `quorate dev` displays.

@@ -19,6 +19,7 @@ fn cluster(workers: usize) -> State {
         directory: "/tmp/x".to_owned(),
         workers,
         has_load: true,
+        is_debug_build: false,
     };
     let mut state = State::new(settings);
     state.set_replicas((1..=3).map(replica_info));
