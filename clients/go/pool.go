@@ -23,7 +23,7 @@ type Pool struct {
 	name string
 }
 
-// Pool returns the pool of this name, which exists once it has an item or a worker.
+// Pool returns the pool of this name, which exists once it has an item, a worker or a policy.
 func (c *Conn) Pool(name string) *Pool {
 	return &Pool{c, name}
 }
