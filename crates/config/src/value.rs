@@ -90,8 +90,14 @@ pub fn number(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
 
 /// Parses a number of bytes, with an optional unit. It fits an `i64`, as etcd's API requires.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let with_unit = || Some(text.trim().parse::<ByteSize>().ok()?.as_u64());
-    match whole_number(text).or_else(with_unit) {
+    let text = text.trim();
+    // Without a unit, `ByteSize` would read `20.000` as 20.
+    let bytes = if text.ends_with(char::is_alphabetic) {
+        text.parse().ok().map(|size: ByteSize| size.as_u64())
+    } else {
+        whole_number(text)
+    };
+    match bytes {
         Some(bytes) if i64::try_from(bytes).is_ok() => Ok(bytes),
         Some(_) => Err("the size is too large".to_owned()),
         None => Err("expected a size such as 8GiB, 500MB or 1048576".to_owned()),
