@@ -7,6 +7,7 @@ mod runner;
 mod state;
 
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -106,12 +107,13 @@ pub struct Worker {
     /// For a worker with a deadline: how long its end waits for the releases.
     release_timeout: Option<Duration>,
     /// Takes the session of a dropped worker, and keeps it until the assignments are released.
-    keeper: Option<oneshot::Sender<Session>>,
+    /// The channel is used only by `drop`, so the worker stays `UnwindSafe`.
+    keeper: Option<AssertUnwindSafe<oneshot::Sender<Session>>>,
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        if let (Some(keeper), Some(session)) = (self.keeper.take(), self.session.take()) {
+        if let (Some(AssertUnwindSafe(keeper)), Some(session)) = (self.keeper.take(), self.session.take()) {
             let _ = keeper.send(session);
         }
     }
@@ -399,7 +401,7 @@ impl WorkerBuilder {
             assignments,
             states,
             release_timeout: keeps_deadline.then_some(self.ttl),
-            keeper: Some(keeper),
+            keeper: Some(AssertUnwindSafe(keeper)),
         })
     }
 }
