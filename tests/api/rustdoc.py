@@ -12,7 +12,7 @@ from typing import Any
 
 Json = Any
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 # A visible signature can name a private or hidden item, such as a type alias.
 JSON_FLAGS = [
     "-Zunstable-options",
@@ -81,7 +81,9 @@ class Build:
         package = self.members[crate]
         artifact = self.artifacts[package]
         command = ["rustdoc", artifact["target"]["src_path"], "--crate-type=lib", f"--crate-name={crate}", *flags]
-        command += [f"--edition={artifact['target']['edition']}", f"-Ldependency={self._library(package).parent}"]
+        command.append(f"--edition={artifact['target']['edition']}")
+        # Cargo gives each library a directory of its own.
+        command += [f"-Ldependency={self._library(other).parent}" for other in self.artifacts]
         command += [f'--cfg=feature="{feature}"' for feature in artifact["features"]]
         for dependency in self.dependencies[package]:
             if dependency["pkg"] in self.artifacts and any(use["kind"] is None for use in dependency["dep_kinds"]):
