@@ -13,13 +13,9 @@ use crate::cluster::LONG_TIMEOUT;
 /// The path of an example's executable, which Cargo builds before it runs the tests.
 fn example(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let path = test.ancestors().nth(2).unwrap().join("examples").join(name);
-    assert!(
-        path.exists(),
-        "{} is not built; `cargo test -p quorate` builds it",
-        path.display()
-    );
-    path
+    let mut paths = test.ancestors().map(|above| above.join("examples").join(name));
+    let path = paths.find(|path| path.is_file());
+    path.unwrap_or_else(|| panic!("{name} is not built; `cargo test -p quorate` builds it"))
 }
 
 struct Example {

@@ -16,13 +16,10 @@ const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 /// Cargo builds both releases before it runs the tests.
 pub(crate) fn binary(release: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let path = test
-        .ancestors()
-        .nth(2)
-        .unwrap()
-        .join(format!("examples/upgrade_{release}"));
-    assert!(path.exists(), "`cargo test -p quorate` builds {path:?}");
-    path
+    let name = format!("examples/upgrade_{release}");
+    let mut paths = test.ancestors().map(|above| above.join(&name));
+    let path = paths.find(|path| path.is_file());
+    path.unwrap_or_else(|| panic!("`cargo test -p quorate` builds {name}"))
 }
 
 /// The load writes dozens of rows a second that the old build cannot decode.
