@@ -1,6 +1,7 @@
 """Tracks the responses that are due on a session's stream."""
 
 import asyncio
+import logging
 import time
 from collections import deque
 from collections.abc import Callable
@@ -8,6 +9,8 @@ from collections.abc import Callable
 from . import timers
 from .topology import Route
 from .waiting import sleep_patiently
+
+log = logging.getLogger(__name__)
 
 
 class Renewals:
@@ -52,6 +55,7 @@ class Renewals:
                     continue
                 if self._route.connection.heard_at > since or self._route.is_draining:
                     return
+                log.warning("no leader renews the session: %s is silent", self._route.connection.address)
                 self._quiet_since = time.monotonic()
                 self._route.overdue.set()
             self._late.clear()
