@@ -72,8 +72,8 @@ pub(super) fn check_standby_time(service: &Service) -> Result<(), String> {
     }
     Err(format!(
         "--on-standby may need {:?} (--standby-time, or else --hook-timeout), but a holder that is cut off has only \
-         {time_left:.1?} for it; raise or remove --ttl and --stop-margin, or give --standby-time a shorter time in \
-         which the hook ends, at most 19s",
+         {time_left:.1?} for it; give --standby-time a shorter time in which the hook ends, or remove --ttl and \
+         --stop-margin, whose defaults hold a hook of up to 19s",
         service.standby_time
     ))
 }
