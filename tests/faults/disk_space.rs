@@ -115,10 +115,29 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Puts until the first failure, which must be etcd's `NOSPACE`.
+    /// Puts until the first failure, which must be etcd's `NOSPACE`. A leader hands over just before the alarm, and
+    /// the one put that is then in flight has an unknown outcome, because the alarm rejects its resend.
     async fn put_until_rejected(&mut self, host: usize, bytes: usize) {
         let failed = async || self.put(host, bytes).await.err();
-        assert_no_space(&WAIT.until("a put is rejected", failed).await);
+        let mut status = WAIT.until("a put is rejected", failed).await;
+        if status.message() == "etcdserver: request timed out" {
+            self.resolve_last_put(host).await;
+            status = self.put(host, bytes).await.unwrap_err();
+        }
+        assert_no_space(&status);
+    }
+
+    /// Counts the last put as acknowledged if it has taken effect.
+    async fn resolve_last_put(&mut self, host: usize) {
+        let key = format!("k{}", self.next).into_bytes();
+        let request = RangeRequest {
+            key: key.clone().into(),
+            ..RangeRequest::default()
+        };
+        let found = KvClient::new(self.cluster.channel(host)).range(request).await;
+        if found.unwrap().into_inner().count == 1 {
+            self.acknowledged.insert(key);
+        }
     }
 
     async fn put_until_accepted(&mut self, host: usize) {
