@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use futures_util::future::join_all;
 use quorate_client::v1;
 use quorate_local::Process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -90,7 +91,8 @@ async fn a_write_that_is_torn_on_every_replica_needs_no_operator() {
     for size in [1, 3] {
         let cluster = TestCluster::start(size).await;
         fill(&cluster).await;
-        kill_all(&cluster).await;
+        // After a kill the log would end with padding, where a lost sector needs no repair.
+        join_all(cluster.processes().iter().map(terminate)).await;
         for process in cluster.processes() {
             tear(process);
             process.start().unwrap();

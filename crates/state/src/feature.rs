@@ -93,6 +93,9 @@ pub const RESTORE_MARK: u32 = 15;
 /// A transaction can require the owner of a pool's item, and set the item's value.
 pub const OWNER_CHECKS_AND_VALUES: u32 = 15;
 
+/// Changes no command. No earlier release opens the directory any more, so the log may end with padding.
+pub const PADDED_LOG: u32 = 15;
+
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
 pub const FEATURE_LEVEL_MIN: u32 = 14;
 

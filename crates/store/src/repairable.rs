@@ -229,6 +229,10 @@ impl Store for RepairableStore {
         self.current().store.space_measurements()
     }
 
+    fn allow_padding(&self) {
+        self.current().store.allow_padding();
+    }
+
     fn repair(&self) -> Option<&dyn Repair> {
         Some(self)
     }

@@ -27,6 +27,9 @@ const (
 	voteBytes    = 17
 )
 
+// A killed replica leaves padding after its last record.
+const firstPaddingByte = 0xff
+
 type position struct{ term, leader, index uint64 }
 
 type entry struct {
@@ -73,7 +76,7 @@ func readLog(directory string) (committed []entry, err error) {
 		if err != nil {
 			return nil, err
 		}
-		for len(data) > 0 {
+		for len(data) > 0 && data[0] != firstPaddingByte {
 			recordType, record, size, err := readRecord(data)
 			// A kill can interrupt the last write.
 			if errors.Is(err, io.ErrUnexpectedEOF) {

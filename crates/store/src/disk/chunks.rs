@@ -3,9 +3,7 @@
 //! [`inspect`](super::inspect) tells an unfinished write from damage by two rules that hold here:
 //!
 //! - A chunk is written only after its predecessor is durable.
-//! - A chunk only grows at its end. Overwriting prepared space would save the sync of the file's length, but
-//!   a power cut could then keep any of the last batch's sectors. That looks exactly like a lost sector among
-//!   acknowledged records.
+//! - A record is written only at the end of a chunk's records, where the file ends or has [`padding`].
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::directory::{replace_file, sync_directory};
 use super::record::{Record, UnknownKind};
 use super::space::Space;
-use super::{descriptors, permissions};
+use super::{descriptors, padding, permissions};
 use crate::error::{OpenError, is_full};
 
 /// The most memory that the write buffer keeps after a large batch.
@@ -94,6 +92,7 @@ pub(super) struct SharedChunks {
     durable: Mutex<Vec<Chunk>>,
     /// Makes the next flush begin a new chunk.
     pub(super) wants_new_chunk: AtomicBool,
+    pub(super) may_pad: AtomicBool,
 }
 
 impl SharedChunks {
@@ -110,6 +109,8 @@ pub(super) struct ChunkFiles {
     files: BTreeMap<u64, File>,
     /// The offset up to which the files are written.
     written: u64,
+    /// The offset at which the last file ends, with its padding.
+    padded: u64,
     /// The records that follow `written`.
     buffer: Vec<u8>,
     /// The last chunk grows at least up to this offset.
@@ -133,10 +134,12 @@ impl ChunkFiles {
             let file = File::options().read(true).write(true).open(&chunk.path)?;
             files.insert(chunk.start, file);
         }
+        let written = chunks.last().map_or(0, |last| last.start + last.bytes);
         Ok(Self {
             directory: directory.to_owned(),
             files,
-            written: chunks.last().map_or(0, |last| last.start + last.bytes),
+            written,
+            padded: written,
             buffer: Vec::new(),
             next_chunk_from: 0,
             wait_for_directory: Box::new(|| Ok(())),
@@ -144,6 +147,7 @@ impl ChunkFiles {
             shared: Arc::new(SharedChunks {
                 durable: Mutex::new(chunks),
                 wants_new_chunk: AtomicBool::new(false),
+                may_pad: AtomicBool::new(false),
             }),
         })
     }
@@ -183,13 +187,18 @@ impl ChunkFiles {
             return Ok(());
         };
         (self.wait_for_directory)()?;
+        let end = self.end_offset();
+        if !self.buffer.is_empty() && self.shared.may_pad.load(Ordering::Relaxed) {
+            let in_chunk = |offset: u64| (offset - start) as usize;
+            padding::pad(&mut self.buffer, in_chunk(self.written), in_chunk(self.padded));
+        }
         // Each attempt writes the same bytes to the same place, so nothing ever follows a partial record.
         let write = || file.write_all_at(&self.buffer, self.written - start);
         self.space.retry_while_full(self.buffer.len() as u64, write)?;
         file.sync_data()?;
         // A sync also succeeds on a deleted file. An acknowledgement or a new chunk follows it.
         (self.wait_for_directory)()?;
-        self.written = self.end_offset();
+        (self.written, self.padded) = (end, self.padded.max(self.end_offset()));
         if let Some(last) = self.shared.durable().last_mut() {
             last.bytes = self.written - last.start;
         }
@@ -198,9 +207,23 @@ impl ChunkFiles {
         Ok(())
     }
 
+    /// Makes all records durable, and ends the last chunk with them.
+    pub(super) fn sync_without_padding(&mut self) -> io::Result<()> {
+        self.sync()?;
+        if let Some((start, file)) = self.files.last_key_value()
+            && self.padded > self.written
+        {
+            let truncate = || file.set_len(self.written - start);
+            self.space.retry_while_full(0, truncate)?;
+            file.sync_data()?;
+            self.padded = self.written;
+        }
+        Ok(())
+    }
+
     /// Makes all records durable, and adds an empty chunk whose name is durable too.
     pub(super) fn add_chunk(&mut self) -> io::Result<()> {
-        self.sync()?;
+        self.sync_without_padding()?;
         self.create_chunk()?;
         sync_directory(&self.directory)
     }
@@ -212,7 +235,7 @@ impl ChunkFiles {
         if !is_due || self.must_save_descriptors() {
             return Ok(false);
         }
-        self.sync()?;
+        self.sync_without_padding()?;
         match self.create_chunk() {
             Err(error) if is_full(&error) => {
                 self.next_chunk_from = self.written + CHUNK_RETRY_BYTES;
@@ -229,7 +252,7 @@ impl ChunkFiles {
         if !self.shared.wants_new_chunk.swap(false, Ordering::Relaxed) {
             return Ok(false);
         }
-        self.sync()?;
+        self.sync_without_padding()?;
         // The last chunk is still usable, so this failure need not stop the store.
         if let Err(error) = self.create_chunk() {
             tracing::warn!(%error, "could not begin a new chunk of the log");

@@ -3,7 +3,7 @@
 //! After a crash, the last chunk may end within a record. Truncating that record is correct, because it was
 //! never acknowledged. But a flipped bit in a type, length or flag can look the same, and an acknowledged
 //! record would then be lost silently. So the end of a chunk is an unfinished write only if all of these
-//! conditions hold:
+//! conditions hold, where a file counts only up to its first [`padding`]:
 //!
 //! - The rest of the file is zeros, or zeros from a sector boundary on, or a record that extends past the end
 //!   of the file and that no single flipped bit would complete. (After a crash, ext4 can leave a file with
@@ -19,13 +19,13 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use quorate_types::Position;
 
 use super::chunks::{Chunk, CountingReader, list_chunks};
 use super::log_index::LogIndex;
+use super::padding::{self, SECTOR_BYTES};
 use super::record::{Record, UnknownKind};
 use super::remains::Remains;
 use crate::error::OpenError;
@@ -38,18 +38,16 @@ use crate::store::{Entry, EntryKind, LogState};
 const HEAD_BYTES_MAX: usize = 128;
 /// A record ends with an eight-byte checksum: four zeros, then its CRC-32, which is almost never zero.
 const CHECKSUM_BYTES: usize = 8;
-const CRC_BYTES: u64 = 4;
-/// The smallest unit that a disk writes atomically.
-pub(super) const SECTOR_BYTES: u64 = 512;
+const CRC_BYTES: usize = 4;
 const BEGINNING_LOST: &str = "its beginning is missing, although this replica has run before";
-const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
+const RECORD_BYTES_MAX: usize = ENTRY_BYTES_MAX + HEAD_BYTES_MAX;
 
 pub(super) struct LogScan {
     pub(super) view: LogView,
     pub(super) index: LogIndex,
     /// The last membership entry.
     pub(super) membership: Option<Entry>,
-    /// An unfinished write, to be truncated before the log is opened.
+    /// An unfinished write or padding, to be truncated before the log is opened.
     pub(super) unfinished: Option<UnfinishedWrite>,
 }
 
@@ -57,6 +55,7 @@ pub(super) struct LogScan {
 pub(super) struct UnfinishedWrite {
     pub(super) path: PathBuf,
     pub(super) offset: u64,
+    /// Up to the first padding.
     pub(super) bytes: u64,
 }
 
@@ -118,12 +117,7 @@ pub(super) fn inspect_chunks(
             if read == 0 && number == 0 && (was_opened || chunk.start != 0) {
                 return Err(chunk.damaged(read, BEGINNING_LOST));
             }
-            check_torn_tail(chunk, read, &error)?;
-            unfinished = Some(UnfinishedWrite {
-                path: chunk.path.clone(),
-                offset: read,
-                bytes: chunk.bytes - read,
-            });
+            unfinished = Some(check_torn_tail(chunk, read, &error)?);
             break;
         }
     }
@@ -171,39 +165,42 @@ fn read_chunk(chunk: &Chunk, replay: &mut Replay) -> Result<(u64, Option<io::Err
 }
 
 /// Fails unless the bytes after `offset` are an unfinished write, by the rules in the module's documentation.
-fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), OpenError> {
-    quorate_types::planted_bug!(TornTailAccepted => return Ok(()););
-    let io_error = |error| OpenError::io("reading", &chunk.path, error);
-    let file = File::open(&chunk.path).map_err(io_error)?;
-    let written = chunk.bytes - trailing_zeros(&file, offset, chunk.bytes).map_err(io_error)?;
+fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<UnfinishedWrite, OpenError> {
+    let file = fs::read(&chunk.path).map_err(|error| OpenError::io("reading", &chunk.path, error))?;
+    let start = file.len().min(offset as usize);
+    let end = padding::find(&file, start);
+    let unfinished = UnfinishedWrite {
+        path: chunk.path.clone(),
+        offset,
+        bytes: (end - start) as u64,
+    };
+    quorate_types::planted_bug!(TornTailAccepted => return Ok(unfinished););
+    let rest = &file[start..end];
+    let written = end - rest.iter().rev().take_while(|byte| **byte == 0).count();
     // A record ends with its CRC, so `CRC_BYTES` zeros after a sector boundary mean an unwritten sector.
-    let zeroed = chunk.bytes.saturating_sub(written.next_multiple_of(SECTOR_BYTES));
+    let zeroed = end.saturating_sub(written.next_multiple_of(SECTOR_BYTES));
+    let ends_with_zeros = written == start || zeroed >= CRC_BYTES;
     let undecodable = || chunk.damaged(offset, format!("a record cannot be decoded ({error})"));
-    if written == offset || zeroed >= CRC_BYTES {
-        let bytes = fs::read(&chunk.path).map_err(io_error)?;
-        return match Remains::after(&bytes, offset).has_later_write {
-            true => Err(undecodable()),
-            false => Ok(()),
-        };
-    }
-    let left = chunk.bytes - offset;
-    if left > RECORD_BYTES_MAX {
+    if (ends_with_zeros || end < file.len()) && Remains::after(&file, offset).has_later_write {
         return Err(undecodable());
     }
-    let mut rest = vec![0; usize::try_from(left).unwrap_or(usize::MAX)];
-    file.read_exact_at(&mut rest, offset).map_err(io_error)?;
-    if error.kind() != io::ErrorKind::UnexpectedEof {
-        let lost = usize::try_from(zeroed).unwrap_or(0);
-        return match lacks_only_its_last_bytes(&rest, lost) {
-            true => Ok(()),
+    if ends_with_zeros {
+        return Ok(unfinished);
+    }
+    if rest.len() > RECORD_BYTES_MAX {
+        return Err(undecodable());
+    }
+    if !Record::decode(rest).is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof) {
+        return match lacks_only_its_last_bytes(rest, zeroed) {
+            true => Ok(unfinished),
             false => Err(undecodable()),
         };
     }
-    if decodes_after_one_bit_flip(&mut rest) {
+    if decodes_after_one_bit_flip(&mut rest.to_vec()) {
         let what = "a flipped bit makes its last record look unfinished";
         return Err(chunk.damaged(offset, what));
     }
-    Ok(())
+    Ok(unfinished)
 }
 
 impl UnfinishedWrite {
@@ -233,22 +230,6 @@ fn lacks_only_its_last_bytes(record: &[u8], lost: usize) -> bool {
     let checksum = u64::from(crc32fast::hash(body)).to_be_bytes();
     let (kept, lost) = checksum.split_at(CHECKSUM_BYTES.saturating_sub(lost));
     found.starts_with(kept) && lost.iter().map(|byte| byte.count_ones()).sum::<u32>() > 1
-}
-
-fn trailing_zeros(file: &File, from: u64, to: u64) -> io::Result<u64> {
-    let mut buffer = vec![0; 64 * 1024];
-    let mut end = to;
-    while end > from {
-        let part = usize::try_from(end - from).map_or(buffer.len(), |left| left.min(buffer.len()));
-        let bytes = &mut buffer[..part];
-        let start = end - u64::try_from(part).unwrap_or(0);
-        file.read_exact_at(bytes, start)?;
-        if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
-            return Ok(to - start - u64::try_from(last + 1).unwrap_or(0));
-        }
-        end = start;
-    }
-    Ok(to - from)
 }
 
 struct Replay {

@@ -89,7 +89,7 @@ impl DiskLog {
             match log_queue.next_action_blocking() {
                 WriterAction::Stop => return,
                 WriterAction::Close(committed) => {
-                    if let Err(fault) = self.flush(committed) {
+                    if let Err(fault) = self.close(committed) {
                         log_queue.fail(fault);
                     }
                     return log_queue.mark_closed();
@@ -190,6 +190,12 @@ impl DiskLog {
             self.add(Record::Commit(committed))?;
         }
         self.sync().map_err(|error| self.write_fault(error))
+    }
+
+    fn close(&mut self, committed: Option<Position>) -> Result<(), StoreFault> {
+        self.flush(committed)?;
+        let synced = self.files.sync_without_padding();
+        synced.map_err(|error| self.write_fault(error))
     }
 
     /// A chunk is removed only once the purge that covers it, and the next chunk's checkpoint, are durable.

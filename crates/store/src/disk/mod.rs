@@ -18,6 +18,7 @@ mod offline;
 mod open;
 mod options;
 mod own_files;
+mod padding;
 mod permissions;
 mod record;
 mod remains;

@@ -128,12 +128,14 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
 
     // All checks have passed. From here on, the directory is modified.
     if let Some(unfinished) = unfinished {
-        tracing::info!(
-            path = %unfinished.path.display(),
-            offset = unfinished.offset,
-            bytes = unfinished.bytes,
-            "truncating a log write that a crash left incomplete"
-        );
+        if unfinished.bytes > 0 {
+            tracing::info!(
+                path = %unfinished.path.display(),
+                offset = unfinished.offset,
+                bytes = unfinished.bytes,
+                "truncating a log write that a crash left incomplete"
+            );
+        }
         let truncated = unfinished.truncate();
         truncated.map_err(|error| OpenError::io("truncating", &unfinished.path, error))?;
     }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use quorate_types::Position;
 
+use super::padding;
 use super::record::Record;
 
 /// The intact records from byte `at` on, each with its bytes. Searches for the next one after damage.
@@ -37,8 +38,8 @@ fn may_start_record(bytes: &[u8]) -> bool {
 /// What the records after a damaged one show.
 #[derive(Default)]
 pub(super) struct Remains {
-    /// A commit record ends its write, and the next write begins after the sync. So bytes after a commit
-    /// record prove that the damaged record was synced.
+    /// A commit record ends its write, and the next write begins after the sync. So anything but padding
+    /// after a commit record proves that the damaged record was synced.
     pub(super) has_later_write: bool,
     pub(super) committed: Option<Position>,
 }
@@ -48,7 +49,9 @@ impl Remains {
         let mut records = intact_records(chunk, usize::try_from(offset).unwrap_or(chunk.len()));
         let commit = records.find_map(|(record, bytes)| match record {
             Record::Commit(position) => Some(Self {
-                has_later_write: bytes.end < chunk.len(),
+                has_later_write: chunk
+                    .get(bytes.end)
+                    .is_some_and(|next| *next != padding::FIRST_BYTE),
                 committed: Some(position),
             }),
             _ => None,

@@ -8,7 +8,8 @@ use quorate_types::Position;
 
 use super::chunks::list_chunks;
 use super::directory::{DirectoryPaths, replace_file, sync_directory};
-use super::inspect::{LogScan, SECTOR_BYTES, inspect_chunks};
+use super::inspect::{LogScan, inspect_chunks};
+use super::padding::SECTOR_BYTES;
 use super::record::Record;
 use super::remains::{Remains, decode_at};
 use crate::error::OpenError;
@@ -95,9 +96,8 @@ fn lacks_a_sector(chunk: &[u8], offset: usize) -> bool {
     let (None, end) = decode_at(chunk, offset) else {
         return false;
     };
-    let sector = SECTOR_BYTES as usize;
-    (offset / sector..end.div_ceil(sector)).any(|number| {
-        let part = chunk.get((number * sector).max(offset)..(number + 1) * sector);
+    (offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES)).any(|number| {
+        let part = chunk.get((number * SECTOR_BYTES).max(offset)..(number + 1) * SECTOR_BYTES);
         part.is_some_and(|part| part.len() > LEADING_ZEROS && part.iter().all(|byte| *byte == 0))
     })
 }

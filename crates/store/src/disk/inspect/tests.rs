@@ -1,6 +1,8 @@
 //! Tests of `inspect`, which checks the log on opening: every flipped bit, truncation and missing chunk file.
 #![allow(clippy::unwrap_used)]
 
+use std::os::unix::fs::FileExt;
+
 use super::*;
 use crate::DiskOptions;
 use crate::disk::DiskStore;

@@ -1,0 +1,51 @@
+//! The padding at the end of the log's last chunk.
+//!
+//! A write that makes a file longer needs a second flush, for the file system's journal. So such a write pads the chunk
+//! to the end of its page, and the next writes overwrite the padding. A power cut can keep any of their sectors, and
+//! the others then still hold padding. Unlike zeros, that is no result of damage, so it proves that the write was never
+//! acknowledged.
+//!
+//! ```text
+//! chunk         records | 0xff up to the end of the sector | blank sectors
+//! blank sector  for each 8 bytes, the complement of their offset in the chunk, as a big-endian u64
+//! ```
+//!
+//! A record begins with a zero, which differs in every bit from the first byte of any padding. A chunk loses its padding
+//! before the next one begins, and when the store opens or closes.
+
+/// The smallest unit that a disk writes atomically.
+pub(super) const SECTOR_BYTES: usize = 512;
+pub(super) const FIRST_BYTE: u8 = 0xff;
+const PAGE_BYTES: usize = 4096;
+
+/// Pads `write`, which begins at `offset` in a chunk whose file has `file_bytes`.
+pub(super) fn pad(write: &mut Vec<u8>, offset: usize, file_bytes: usize) {
+    let end = offset + write.len();
+    let sector_end = end.next_multiple_of(SECTOR_BYTES);
+    write.resize(sector_end - offset, FIRST_BYTE);
+    // A new sector can be lost and read as zeros. Directly after a record, those would look like a later write.
+    if end > file_bytes && end < sector_end {
+        let sectors = (sector_end..end.next_multiple_of(PAGE_BYTES)).step_by(SECTOR_BYTES);
+        write.extend(sectors.flat_map(blank_sector));
+    }
+}
+
+/// Where the first padding from `offset` on begins, or the chunk's length. A record must end at `offset`.
+pub(super) fn find(chunk: &[u8], offset: usize) -> usize {
+    let sector_end = offset.next_multiple_of(SECTOR_BYTES).min(chunk.len());
+    if offset < sector_end && chunk[offset..sector_end].iter().all(|byte| *byte == FIRST_BYTE) {
+        return offset;
+    }
+    let is_blank =
+        |start: &usize| blank_sector(*start).eq(chunk[*start..].iter().copied().take(SECTOR_BYTES));
+    let mut sectors = (sector_end..chunk.len()).step_by(SECTOR_BYTES);
+    sectors.find(is_blank).unwrap_or(chunk.len())
+}
+
+fn blank_sector(start: usize) -> impl Iterator<Item = u8> {
+    let words = (start..start + SECTOR_BYTES).step_by(size_of::<u64>());
+    words.flat_map(|offset| (!(offset as u64)).to_be_bytes())
+}
+
+#[cfg(test)]
+mod tests;
