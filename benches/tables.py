@@ -10,7 +10,7 @@ from typing import Any
 Record = dict[str, Any]
 
 # A new record replaces the old ones that agree with it in these fields.
-IDENTITY = ("bench", "op", "clients", "items", "fault", "system", "order")
+IDENTITY = ("bench", "op", "clients", "items", "fault", "system", "order", "interface")
 NAMES = {
     "quorate": "Quorate",
     "light": "Quorate, light workers",
@@ -240,9 +240,18 @@ def proxy(records: list[Record]) -> None:
     table("Measure | Result", [(name, str(value)) for name, value in records[0].items()], 1)
 
 
+def features(records: list[Record]) -> None:
+    def row(one: Record) -> list[str | float]:
+        ours, etcd = one["quorate_ms"], one.get("etcd_ms")
+        beside = [*etcd, " / ".join(f"{theirs / time:.2f}" for time, theirs in zip(ours, etcd, strict=True))] if etcd else ["-"] * 3
+        return [f"`{one['op']}:{one['interface']}`", f"{one['size']:,} {one['unit']}", *ours, ours[1] / ours[0], one["work_ratio"], *beside]
+
+    table("Row | Size | Time (ms) | At 10× (ms) | Ratio | Ratio of the work | etcd (ms) | etcd at 10× (ms) | Speed, against etcd's", map(row, records))
+
+
 TABLES: dict[str, Callable[[list[Record]], None]] = {
     **dict.fromkeys(("failover", "tuned", "five", "silent", "roles"), outages),
-    **{step.__name__: step for step in (large, partial, distance, sites, balancer, fleet, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy)},
+    **{step.__name__: step for step in (large, partial, distance, sites, balancer, fleet, coordinator, elections, throughput, busy, watches, footprint, bulk, proxy, features)},
 }
 
 
