@@ -50,7 +50,7 @@ pub use descriptors::check_descriptors;
 pub use environment::{Environment, ProgramHooks, SessionStreamLookup};
 pub use forwarding::{Forwarder, FromProgram};
 pub use keepalive::Keepalive;
-pub use lifecycle::Lifecycle;
+pub use lifecycle::{LEAVE_WINDOW_MAX, Lifecycle};
 pub use metrics::family as metric_family;
 pub use preface::{DetectedStream, Protocol, detect_protocol};
 pub use requests::{Replacement, RequestLog, RequestLogSettings, traceparent};

@@ -1,11 +1,20 @@
 //! How the server tracks and stops its tasks.
 
+use std::time::Duration;
+
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// The longest time for which a stopping replica waits for its [`Lifecycle::leavers`].
+pub const LEAVE_WINDOW_MAX: Duration = Duration::from_secs(3);
 
 /// The shutdown signals and the task tracker that the server shares with its services.
 #[derive(Debug, Clone, Default)]
 pub struct Lifecycle {
+    /// Cancelled when the client ports close, before `stopping`. Everything else still works.
+    pub leaving: CancellationToken,
+    /// Has a token for each client that is sent away between `leaving` and `stopping`, within [`LEAVE_WINDOW_MAX`].
+    pub leavers: TaskTracker,
     /// Cancelled at shutdown or after a fatal error. Streams must then end, so that clients go elsewhere.
     pub stopping: CancellationToken,
     /// Cancelled after the drain, to abort all tasks that are still running.

@@ -30,7 +30,7 @@ use crate::console::{Console, ConsoleSources};
 use crate::environment::{Environment, SessionStreamLookup};
 use crate::forwarding::{Forwarder, Receiver};
 use crate::keepalive::Keepalive;
-use crate::lifecycle::{Lifecycle, StreamExecutor};
+use crate::lifecycle::{LEAVE_WINDOW_MAX, Lifecycle, StreamExecutor};
 use crate::limits::{
     CLIENT_HEADER_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, GOAWAY_AGE_MIN,
     STREAMS_PER_CONNECTION_MAX,
@@ -116,6 +116,8 @@ impl Server {
             clients: TaskTracker::new(),
         };
         let Lifecycle {
+            leaving,
+            leavers: _,
             stopping,
             abort,
             tasks,
@@ -185,10 +187,10 @@ impl Server {
                 abort: abort.clone(),
             };
             let serve = move |stream| connections.clone().serve(stream);
-            let (clients, draining) = (server.clients.clone(), server.draining.clone());
+            let (clients, leaving) = (server.clients.clone(), leaving.clone());
             let permits = Arc::clone(&permits);
             tasks.spawn(accept_with_permits(
-                listener, permits, reserved, clients, draining, serve,
+                listener, permits, reserved, clients, leaving, serve,
             ));
         };
         match listeners.operators {
@@ -212,6 +214,10 @@ impl Server {
     /// Stops accepting clients, ends their streams so that they move to another replica, and waits up to
     /// [`Options::drain_timeout`] for their calls to finish. The HTTP port keeps running.
     pub async fn drain(&self) {
+        self.lifecycle.leaving.cancel();
+        self.lifecycle.leavers.close();
+        // The end of all streams sends the rest away.
+        let _ = timeout(LEAVE_WINDOW_MAX, self.lifecycle.leavers.wait()).await;
         self.lifecycle.stopping.cancel();
         self.draining.cancel();
         self.clients.close();
@@ -228,6 +234,7 @@ impl Server {
 
     /// Aborts whatever is still running, and waits for the server's tasks to end.
     pub async fn close(self) {
+        self.lifecycle.leaving.cancel();
         self.lifecycle.stopping.cancel();
         self.draining.cancel();
         self.lifecycle.abort.cancel();
@@ -246,6 +253,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        self.lifecycle.leaving.cancel();
         self.lifecycle.stopping.cancel();
         self.draining.cancel();
         self.lifecycle.abort.cancel();

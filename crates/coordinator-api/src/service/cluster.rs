@@ -3,8 +3,10 @@
 //! The topology stream sends a membership change as soon as this replica learns of it. It sends a new leader
 //! at once if there are few listeners; with many, the updates are delayed and staggered. The absence of a
 //! leader is reported only if it lasts. A slow reader skips to the newest state, so nothing queues up. The
-//! stream ends when the replica is about to stop, which tells clients to move to another one.
+//! stream ends when the replica is about to stop, which tells clients to move to another one. Behind a load balancer
+//! that costs each client a new connection, so those streams end one after another.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +14,12 @@ use futures_util::stream;
 use quorate_api::v1;
 use quorate_host::{Connection, entropy};
 use quorate_replica::{Leadership, Unavailable};
-use quorate_server::Lifecycle;
 use quorate_server::status_message::{self, ClusterMembers};
+use quorate_server::{LEAVE_WINDOW_MAX, Lifecycle};
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tonic::{Request, Response, Status};
 
 use super::handler::{ResponseStream, RpcResult};
@@ -45,8 +48,12 @@ const HEAD_START_PER_LISTENER: Duration = Duration::from_micros(200);
 /// without a leader for the 500 ms after which they start to probe the replicas.
 const STAGGER_INTERVAL: Duration = Duration::from_micros(100);
 const STAGGER_WINDOW_MAX: Duration = Duration::from_secs(1);
+/// The average interval between two clients that a stopping replica sends back to their load balancer. A TLS handshake
+/// takes both ends about this long. Hundreds at once would stall the balancer, and all its clients would then dial too.
+const LEAVE_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) struct Cluster {
+    lifecycle: Lifecycle,
     context: ServiceContext,
     crashes: Arc<CrashDetector>,
     /// Each open topology stream that is not hurried holds a clone, so the reference count counts the listeners.
@@ -73,6 +80,7 @@ impl Cluster {
             .tasks
             .spawn(lifecycle.abort.clone().run_until_cancelled_owned(debouncing));
         Self {
+            lifecycle: lifecycle.clone(),
             context,
             crashes,
             listeners,
@@ -101,6 +109,11 @@ impl v1::cluster_server::Cluster for Cluster {
         let watch = TopologyWatch {
             process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
             dialled: labels::dialled(request.metadata()),
+            departure: Departure {
+                lifecycle: self.lifecycle.clone(),
+                token: None,
+                due: None,
+            },
             context: self.context.clone(),
             listeners: (!request.get_ref().hurried).then(|| Arc::clone(&self.listeners)),
             leadership: self.context.replica().leadership(),
@@ -153,7 +166,29 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 }
 
+/// A client's turn to leave a replica that stops.
+struct Departure {
+    lifecycle: Lifecycle,
+    /// `None` unless the client has dialled another address than this replica's own.
+    token: Option<TaskTrackerToken>,
+    due: Option<Instant>,
+}
+
+impl Departure {
+    async fn wait(&mut self) {
+        if self.token.is_none() {
+            return pending().await;
+        }
+        self.lifecycle.leaving.cancelled().await;
+        let others = u32::try_from(self.lifecycle.leavers.len() - 1).unwrap_or(u32::MAX);
+        let window = LEAVE_WINDOW_MAX.min(LEAVE_INTERVAL * others);
+        let turn = || Instant::now() + window.mul_f64(entropy::random_fraction());
+        sleep_until(*self.due.get_or_insert_with(turn)).await;
+    }
+}
+
 struct TopologyWatch {
+    departure: Departure,
     process: Option<ProcessStream>,
     dialled: Option<String>,
     context: ServiceContext,
@@ -182,6 +217,7 @@ impl TopologyWatch {
             tokio::select! {
                 biased;
                 () = self.context.shutdown_token().cancelled() => return None,
+                () = self.departure.wait() => return None,
                 changed = leadership.changed() => {
                     changed.ok()?;
                     self.wait_to_send(staggered, due).await?;
@@ -203,6 +239,8 @@ impl TopologyWatch {
             if let Some(process) = &mut self.process {
                 process.is_direct = is_direct;
             }
+            let is_balanced = self.dialled.is_some() && !is_direct;
+            self.departure.token = is_balanced.then(|| self.departure.lifecycle.leavers.token());
         }
         let steps = self.started.elapsed().div_duration_f64(REPEAT_STEP).floor();
         self.next_send_at = Some(self.started + REPEAT_STEP.mul_f64(steps) + REPEAT_INTERVAL);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use quorate::{
     Coordinator, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, StartError, Tcp, unstable,
 };
@@ -15,6 +16,7 @@ use quorate_client::Client;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tonic::Request;
+use tonic::metadata::MetadataValue;
 
 use crate::cluster::{
     Cluster, LONG_TIMEOUT, ReservedPorts, WAIT, database, receive, rpc, trailer, with_timeout,
@@ -205,6 +207,36 @@ async fn a_call_waiting_for_a_leader_does_not_keep_a_replica_from_stopping() {
             Err(status) => panic!("a topology stream ends cleanly: {status:?}"),
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_stops_sends_the_clients_of_a_load_balancer_away_one_after_another() {
+    const CLIENTS: u32 = 100;
+    let mut cluster = Cluster::start(1).await;
+    let address = cluster.members[0].client_address.clone();
+    let channel = crate::cluster::channel(&address);
+    let watch_until_the_end = async |dialled: &str| {
+        let mut request = Request::new(v1::WatchTopologyRequest::default());
+        let dialled = MetadataValue::from_bytes(dialled.as_bytes());
+        request.metadata_mut().insert_bin("quorate-dialled-bin", dialled);
+        let mut topology = rpc(ClusterClient::new(channel.clone()).watch_topology(request)).await;
+        receive(&mut topology).await;
+        tokio::spawn(async move {
+            while topology.message().await.unwrap().is_some() {}
+            Instant::now()
+        })
+    };
+    let direct = watch_until_the_end(&address).await;
+    let balanced = join_all((0..CLIENTS).map(|_| watch_until_the_end("balancer:2379"))).await;
+
+    let began = Instant::now();
+    cluster.stop_replica(0).await;
+    let ends = join_all(balanced).await.into_iter().map(Result::unwrap);
+    // Each client adds 5 ms to the window, and no timer fires early. A direct client stays until the others have left.
+    let half_the_window = Duration::from_millis(5) * CLIENTS / 2;
+    let late = ends.filter(|end| *end >= began + half_the_window).count();
+    assert!(late >= 20, "{late} of {CLIENTS} clients have left late");
+    assert!(direct.await.unwrap() >= began + half_the_window);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
