@@ -1,7 +1,8 @@
 //! Checks the size and the page size of a replica's heap (`crates/quorate/src/huge_pages.rs`).
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
-use quorate_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
+use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_api::etcdserverpb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest};
 
 use crate::support::{TestCluster, WAIT, channel};
 
@@ -82,4 +83,24 @@ async fn memory_is_returned_although_the_remaining_keys_were_scattered() {
     .unwrap();
     WAIT.until("less memory", async || resident_mib() + 60 < full_mib)
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_defragmentation_does_not_grow_a_replica_with_a_large_pool() {
+    let cluster = TestCluster::start(1).await;
+    let replica = &cluster.processes()[0];
+    let status = format!("/proc/{}/status", replica.pid().unwrap());
+    let resident_mib = || kib(&std::fs::read_to_string(&status).unwrap(), "RssAnon:") >> 10;
+    // The history keeps these values too, between the rows.
+    let items = (0..3_000).map(|number| (number.to_string(), vec![1; 20_000], 1));
+    cluster.client().unwrap().pool("p").put_all(items).await.unwrap();
+    let mut maintenance = MaintenanceClient::new(channel(&replica.client_address()));
+    let mut sizes_mib = Vec::new();
+    // The first one also returns what the puts have left over.
+    for _ in 0..4 {
+        maintenance.defragment(DefragmentRequest {}).await.unwrap();
+        sizes_mib.push(resident_mib());
+    }
+    let spread_mib = sizes_mib.iter().max().unwrap() - sizes_mib.iter().min().unwrap();
+    assert!(spread_mib < 30, "{sizes_mib:?} MiB, with 57 MiB of items");
 }

@@ -15,9 +15,9 @@ use quorate_replica::{Replica, WatchCancelled, Watcher};
 use quorate_server::{Replacement, RequestLog};
 use quorate_state::Change;
 use quorate_types::{Epoch, Revision};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -32,9 +32,6 @@ const KEEPALIVE_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// change all workers may need one. Without this limit, building them would delay Raft's messages for seconds
 /// and cause another election.
 const CONCURRENT_UPDATES_MAX: usize = 1;
-
-/// A defragmentation copies the state without changing it, so the image of an idle cluster would keep the old copy.
-const IMAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) struct StreamRegistry {
     state: Mutex<State>,
@@ -193,6 +190,7 @@ impl StreamRegistry {
             return;
         }
         let image = || Some(replica.read_stale().ok()?.image);
+        let mut row_moves = replica.row_moves();
         loop {
             let Some(image_now) = image() else {
                 return;
@@ -207,7 +205,7 @@ impl StreamRegistry {
             // Catch sessions that ended before the watch started.
             self.end_dead_sessions(image);
             loop {
-                match self.process_changes(&mut watcher, image).await {
+                match self.process_changes(&mut watcher, &mut row_moves, image).await {
                     Ok(()) => {}
                     Err(WatchCancelled::Compacted { .. }) => break,
                     Err(WatchCancelled::Stopped) => return,
@@ -220,12 +218,14 @@ impl StreamRegistry {
     async fn process_changes(
         &self,
         watcher: &mut Watcher,
+        row_moves: &mut watch::Receiver<()>,
         image: impl FnOnce() -> Option<StateImage>,
     ) -> Result<(), WatchCancelled> {
-        let next = timeout(IMAGE_REFRESH_INTERVAL, watcher.next())
-            .await
-            .ok()
-            .transpose()?;
+        let next = tokio::select! {
+            biased;
+            next = watcher.next() => Some(next?),
+            Ok(()) = row_moves.changed() => None,
+        };
         // The image is at least as new as any change set that a watcher has received.
         let image = image().ok_or(WatchCancelled::Stopped)?;
         let Some(mut set) = next else {

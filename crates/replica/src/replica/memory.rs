@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use super::handle::Replica;
 use crate::base::metrics::Gauge;
 use crate::base::unavailable::Unavailable;
@@ -33,6 +35,13 @@ impl Replica {
     pub async fn defragment(&self) -> Result<(), Unavailable> {
         self.inner.memory.defragment().await?;
         self.components()?.consensus.reclaim_disk_space().await
+    }
+
+    /// Changes whenever a defragmentation has moved rows. An image that is kept for long must then be read again, or the
+    /// old copy of the state stays in memory.
+    #[must_use]
+    pub fn row_moves(&self) -> watch::Receiver<()> {
+        self.inner.memory.moves.subscribe()
     }
 
     /// Waits until this replica has freed the history that compactions have dropped, or is stopping.

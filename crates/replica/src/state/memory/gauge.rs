@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, mpsc};
 
 use arc_swap::ArcSwapOption;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::usage::Usage;
 use crate::base::unavailable::Unavailable;
@@ -15,6 +15,8 @@ use crate::state::applied::AppliedState;
 pub(crate) struct MemoryGauge {
     /// Set once the replica is a member of a cluster.
     pub(crate) state: OnceLock<AppliedState>,
+    /// Changes with each step of a defragmentation.
+    pub(crate) moves: watch::Sender<()>,
     pub(super) usage: ArcSwapOption<Usage>,
     pub(super) alarm: AtomicBool,
     pub(super) defragment_requests: OnceLock<mpsc::Sender<oneshot::Sender<bool>>>,

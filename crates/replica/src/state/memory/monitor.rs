@@ -207,6 +207,7 @@ impl Monitor {
                 return false;
             }
             next = state.defragment_step(cursor);
+            self.gauge.moves.send_replace(());
             thread::sleep(STEP_PAUSE);
             self.measure(state);
         }
