@@ -357,6 +357,12 @@ impl Consensus {
         let _ = self.applied_term.clone().wait_for(reached).await;
     }
 
+    /// Whether this replica is the only voter, and has not won its last election, as after a restore.
+    pub(crate) fn must_elect_itself(&self) -> bool {
+        let has_won = self.store.log_state().vote.is_some_and(|vote| vote.committed);
+        !has_won && effective_membership(&self.raft).voter_ids().eq([self.me])
+    }
+
     /// Starts a pre-vote without waiting for the election timeout.
     pub(crate) async fn campaign(&self) -> Result<(), Fault> {
         let started = self.raft.trigger().elect(true).await;

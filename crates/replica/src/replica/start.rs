@@ -197,7 +197,7 @@ impl StartupTask {
         let goes_first = plan
             .founders
             .is_some_and(|members| first_candidate(&members) == identity.node);
-        if goes_first && !inner.bootstrap.got_vote_request() {
+        if goes_first && !inner.bootstrap.got_vote_request() || consensus.must_elect_itself() {
             consensus.campaign().await?;
         }
         Ok(())
