@@ -299,6 +299,8 @@ pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
             format_size(backup.image().kv_bytes())
         ));
     }
+    // The process ends soon, and that frees a large state much faster.
+    let backup = std::mem::ManuallyDrop::new(backup);
     let restored = backup.restore(&arguments.data_dir, &name, &members, &token).await;
     let restored = restored.map_err(|error| source.failure(&error))?;
     let view = RestoredView::of(

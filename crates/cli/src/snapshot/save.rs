@@ -2,12 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::mem::ManuallyDrop;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use quorate::unstable::backup::{BackupContents, LoadedBackup};
 use quorate_client::{SnapshotDownload, v1};
 use quorate_types::format_error_chain;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::destination::{Destination, make_stdout_private, persist_failure};
@@ -120,19 +122,21 @@ async fn receive_verified(
     download: &mut SnapshotDownload,
     target: &Path,
     failed: impl Fn(io::Error) -> Failure,
-) -> Result<(TempFile, LoadedBackup), Failure> {
+) -> Result<(TempFile, ManuallyDrop<LoadedBackup>), Failure> {
     let (temporary, mut file) = TempFile::create(target).map_err(&failed)?;
     let written = receive(download, &mut file, &failed).await?;
-    file.sync_all().map_err(failed)?;
-    let backup =
-        LoadedBackup::read(temporary.path()).map_err(|error| Failure::Failed(format_error_chain(&error)))?;
+    let synced = spawn_blocking(move || file.sync_all());
+    let backup = LoadedBackup::read(temporary.path());
+    synced.await.map_err(io::Error::other).flatten().map_err(failed)?;
+    let backup = backup.map_err(|error| Failure::Failed(format_error_chain(&error)))?;
     let contents = backup.contents();
     if !matches_summary(contents, download.summary()) || contents.bytes != written {
         return Err(Failure::Failed(
             "the received backup does not match the leader's summary; run the command again".to_owned(),
         ));
     }
-    Ok((temporary, backup))
+    // The process ends soon, and that frees a large state much faster.
+    Ok((temporary, ManuallyDrop::new(backup)))
 }
 
 /// Streams the backup without a temporary copy, so that this works in a pod with little memory and no writable directory.

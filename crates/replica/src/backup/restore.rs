@@ -12,6 +12,7 @@
 
 use std::path::Path;
 
+use futures_util::future::join;
 use quorate_format::raft::{Membership, RaftMetadata};
 use quorate_host::{Clock, SystemClock};
 use quorate_machine::Command;
@@ -115,10 +116,14 @@ async fn write_store(
         membership: membership.encode(),
     };
     let mut writer = store.create_snapshot(meta).await?;
-    let mut records = backup.image().snapshot_records().peekable();
-    while records.peek().is_some() {
-        let batch: Vec<_> = records.by_ref().take(RECORDS_PER_WRITE).collect();
-        writer.write(batch).await?;
+    let mut records = backup.image().snapshot_records();
+    let mut encode = || Vec::from_iter(records.by_ref().take(RECORDS_PER_WRITE));
+    let mut batch = encode();
+    while !batch.is_empty() {
+        // The store's thread writes one batch while this one encodes the next.
+        let (written, next) = join(writer.write(batch), async { encode() }).await;
+        written?;
+        batch = next;
     }
     writer.finish(None).await?;
     let unix_ms = SystemClock.unix_ms();
