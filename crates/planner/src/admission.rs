@@ -5,8 +5,11 @@ use quorate_types::LogTime;
 
 use crate::workers::LiveWorker;
 
-/// After its first success a worker may have this many items, and twice as many with each second.
+/// After its first success a worker may have this many items, and twice as many after each doubling time.
 const FIRST_ALLOWANCE: u64 = 4;
+const DOUBLING_MS: u64 = 1_000;
+/// The items of a draining worker will stop soon anyway, so a doubt about the next worker counts for less.
+const DRAIN_DOUBLING_MS: u64 = 200;
 /// Moves wait this long for a new worker, instead of going to fuller workers and moving again.
 const NEW_WORKER_WAIT_MS: u64 = 5_000;
 
@@ -46,11 +49,27 @@ impl LiveWorker {
 
     /// Whether the worker may get an item that another worker could run. Until it is proven, it gets one trial.
     pub(crate) fn admits_move(&self, kind: WorkKind, now: LogTime) -> bool {
+        self.admits(kind, now, DOUBLING_MS)
+    }
+
+    pub(crate) fn admits_move_from(&self, from: &Self, kind: WorkKind, now: LogTime) -> bool {
+        self.admits(
+            kind,
+            now,
+            if from.draining {
+                DRAIN_DOUBLING_MS
+            } else {
+                DOUBLING_MS
+            },
+        )
+    }
+
+    fn admits(&self, kind: WorkKind, now: LogTime, doubling_ms: u64) -> bool {
         if !self.has_free_slot(kind) || self.is_silent {
             return false;
         }
         if self.is_proven(kind) {
-            return self.count(kind) < FIRST_ALLOWANCE << (self.working_ms(now) / 1_000).min(32);
+            return self.count(kind) < FIRST_ALLOWANCE << (self.working_ms(now) / doubling_ms).min(32);
         }
         self.arriving == 0
             && !(self.has_ready_trial(kind) && self.faults_in(kind).is_some())

@@ -96,6 +96,30 @@ mod tests {
     }
 
     #[test]
+    fn a_new_worker_takes_a_drain_sooner_than_its_share_of_the_load() {
+        let after_two_seconds = |drains: bool| {
+            let mut cluster = TestCluster::new();
+            cluster.add_worker("d1", "", &[]);
+            for collection in 0..200 {
+                cluster.create_collection(&format!("c{collection}"), 1);
+            }
+            cluster.run_until_idle();
+            cluster.add_worker("d2", "", &[]);
+            if drains {
+                cluster.drain("d1");
+            }
+            for _ in 0..40 {
+                cluster.plan_once();
+                cluster.confirm_assignments();
+                cluster.now_ms += 50;
+            }
+            cluster.assignments_per_worker(WorkKind::DataChannel)
+        };
+        assert_eq!(after_two_seconds(true), "d2:200");
+        assert_eq!(after_two_seconds(false), "d1:192 d2:8");
+    }
+
+    #[test]
     fn moves_in_flight_are_limited() {
         let mut cluster = TestCluster::new();
         cluster.limits.moves_in_flight = 5;

@@ -184,10 +184,11 @@ impl Context<'_> {
         let channel_workers = self.channel_workers(work).to_vec();
         self.workers.sort_by_load(kind);
         let live = &self.workers.live;
+        let admits = |worker: &LiveWorker| worker.admits_move_from(&live[from], kind, now);
         let mut best = None;
         for index in self.workers.by_load(kind) {
             let worker = &live[index];
-            let is_blocked = !worker.admits_move(kind, now) && !worker.is_worth_waiting_for(kind, now);
+            let is_blocked = !admits(worker) && !worker.is_worth_waiting_for(kind, now);
             let is_candidate = index != from
                 && !is_blocked
                 && !worker.has_just_failed(state, now)
@@ -206,8 +207,7 @@ impl Context<'_> {
                 }
             }
         }
-        best.map(|(_, index)| index)
-            .filter(|index| live[*index].admits_move(kind, now))
+        best.map(|(_, index)| index).filter(|index| admits(&live[*index]))
     }
 
     /// A target that has yet to prove itself, for an item whose holder is no longer eligible. It gets a few at a time.
