@@ -73,6 +73,10 @@ func (p *pathChooser) openWithin(ctx context.Context, trial trial, replaces uint
 	defer cancel()
 	var responds atomic.Bool
 	if trial.shared != nil {
+		// A load balancer that is slow to pass messages on would take longer for a new connection.
+		if trial.shared.reportedLeader.Load() == p.leader.NodeId && !p.topology.isHurried() {
+			timeout = max(timeout, oneWayLimit)
+		}
 		go func() { responds.Store(trial.shared.probe(ctx, &wire.ProbePathRequest{})) }()
 	}
 	go func() {

@@ -127,6 +127,9 @@ class Paths:
         return None
 
     async def _share_within(self, path: Connection, seconds: float) -> Connection | None:
+        # A load balancer that is slow to pass messages on would take longer for a new connection.
+        if path.last_report.leader.node_id == self._trials.leader.node_id and not self._replicas.hurry.is_on:
+            seconds = max(seconds, timers.ONE_WAY_LIMIT)
         limit, responds = time.monotonic() + timers.REPORT_TIMEOUT, asyncio.create_task(path.responds())
 
         async def give_up() -> None:

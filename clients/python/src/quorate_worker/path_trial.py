@@ -9,6 +9,7 @@ from quorate.v1.path_pb2 import ProbePathRequest
 from .config import Tls
 from .dial import Connection, Dialer, Options, open_watch
 from .headers import to_node
+from .hurry import Hurry
 
 # More than a jumbo frame.
 _PADDING = bytes(10_000)
@@ -20,6 +21,7 @@ class Replicas(Protocol):
     # Whether any member has ever responded at an address of its own. If not, the client waits for that only once.
     had_direct_path: bool
     first_leader_at: float
+    hurry: Hurry
 
     def connections(self) -> list[Connection]:
         """Those that respond, and pass through no other replica."""

@@ -90,10 +90,18 @@ impl PathSearch<'_> {
         let forwarding =
             forwarding.map(|(path, link)| self.trials.try_path(path.clone(), Some(link.clone()), 0));
         let mut forwarding = FuturesUnordered::from_iter(forwarding).filter_map(std::future::ready);
+        // A load balancer that is slow to pass messages on would take longer for a new connection.
+        let follows = links
+            .iter()
+            .any(|link| link.reported_leader == Some(self.trials.leader));
+        let limit = match follows && !self.trials.topology.is_hurried() {
+            true => ONE_WAY_LIMIT,
+            false => backoff / 2,
+        };
         // While its replica responds and follows the leader, a connection only waits for a slow leader.
         let doubt = async {
             let probes = FuturesUnordered::from_iter(links.iter().map(Link::responds));
-            if lenient_timeout(backoff / 2, probes.any(std::future::ready)).await == Some(true) {
+            if lenient_timeout(limit, probes.any(std::future::ready)).await == Some(true) {
                 lenient_timeout(REPORT_TIMEOUT, self.wait_until_no_replica_follows()).await;
             }
         };

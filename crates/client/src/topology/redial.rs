@@ -46,11 +46,16 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
     let mut warn_at = Some(Instant::now() + WARN_AFTER);
     // A replica that stops in good order is usually back soon, and may be the next leader.
     let (mut has_broken, mut seems_dead) = (false, false);
+    let mut is_hidden = false;
     loop {
         let (network, limit) = (network_after(failures, &network), backoff.response_timeout());
         let next_attempt = async {
             if let Some(delay) = delay {
                 let is_urgent = wait_to_redial(&topology, delay, &mut urgent_redials).await;
+                // The failover through the load balancer goes first.
+                if is_urgent && is_hidden {
+                    sleep(jittered(REDIAL_MAX, entropy::random_fraction())).await;
+                }
                 if seems_dead && !is_urgent && topology.views.borrow().leader_route.is_some() {
                     let rest = jittered(REDIAL_MAX, entropy::random_fraction()).saturating_sub(delay);
                     wait_to_redial(&topology, rest, &mut urgent_redials).await;
@@ -98,8 +103,7 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgent_redials.mark_unchanged();
-        let is_hidden =
-            last_breaker.is_none() && topology.is_behind_balancer() && !topology.is_seed(&address);
+        is_hidden = last_breaker.is_none() && topology.is_behind_balancer() && !topology.is_seed(&address);
         let factor = if is_hidden { REDIAL_HIDDEN_FACTOR } else { 1 };
         delay = Some(match is_retired {
             true => DELAY_AFTER_GOAWAY,
