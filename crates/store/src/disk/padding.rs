@@ -26,7 +26,7 @@ pub(super) fn pad(write: &mut Vec<u8>, offset: usize, file_bytes: usize) {
     // A new sector can be lost and read as zeros. Directly after a record, those would look like a later write.
     if end > file_bytes && end < sector_end {
         let sectors = (sector_end..end.next_multiple_of(PAGE_BYTES)).step_by(SECTOR_BYTES);
-        write.extend(sectors.flat_map(blank_sector));
+        sectors.for_each(|start| write.extend_from_slice(&blank_sector(start)));
     }
 }
 
@@ -36,15 +36,22 @@ pub(super) fn find(chunk: &[u8], offset: usize) -> usize {
     if offset < sector_end && chunk[offset..sector_end].iter().all(|byte| *byte == FIRST_BYTE) {
         return offset;
     }
-    let is_blank =
-        |start: &usize| blank_sector(*start).eq(chunk[*start..].iter().copied().take(SECTOR_BYTES));
+    let is_blank = |start: &usize| chunk[*start..].starts_with(&blank_sector(*start));
     let mut sectors = (sector_end..chunk.len()).step_by(SECTOR_BYTES);
     sectors.find(is_blank).unwrap_or(chunk.len())
 }
 
-fn blank_sector(start: usize) -> impl Iterator<Item = u8> {
-    let words = (start..start + SECTOR_BYTES).step_by(size_of::<u64>());
-    words.flat_map(|offset| (!(offset as u64)).to_be_bytes())
+fn blank_sector(start: usize) -> [u8; SECTOR_BYTES] {
+    let mut sector = [0; SECTOR_BYTES];
+    for (word, offset) in sector
+        .as_chunks_mut()
+        .0
+        .iter_mut()
+        .zip((start as u64..).step_by(8))
+    {
+        *word = (!offset).to_be_bytes();
+    }
+    sector
 }
 
 #[cfg(test)]
