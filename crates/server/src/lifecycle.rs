@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// The longest time for which a stopping replica waits for its [`Lifecycle::leavers`].
-pub const LEAVE_WINDOW_MAX: Duration = Duration::from_secs(3);
+pub const LEAVE_WINDOW_MAX: Duration = Duration::from_secs(8);
 
 /// The shutdown signals and the task tracker that the server shares with its services.
 #[derive(Debug, Clone, Default)]

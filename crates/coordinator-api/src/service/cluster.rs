@@ -49,8 +49,8 @@ const HEAD_START_PER_LISTENER: Duration = Duration::from_micros(200);
 const STAGGER_INTERVAL: Duration = Duration::from_micros(100);
 const STAGGER_WINDOW_MAX: Duration = Duration::from_secs(1);
 /// The average interval between two clients that a stopping replica sends back to their load balancer. A TLS handshake
-/// takes both ends about this long. Hundreds at once would stall the balancer, and all its clients would then dial too.
-const LEAVE_INTERVAL: Duration = Duration::from_millis(5);
+/// with P-384 can cost HAProxy half of this. While handshakes stall a balancer, its other clients dial too.
+const LEAVE_INTERVAL: Duration = Duration::from_millis(15);
 
 pub(super) struct Cluster {
     lifecycle: Lifecycle,

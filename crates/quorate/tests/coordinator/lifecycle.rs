@@ -232,8 +232,8 @@ async fn a_replica_that_stops_sends_the_clients_of_a_load_balancer_away_one_afte
     let began = Instant::now();
     cluster.stop_replica(0).await;
     let ends = join_all(balanced).await.into_iter().map(Result::unwrap);
-    // Each client adds 5 ms to the window, and no timer fires early. A direct client stays until the others have left.
-    let half_the_window = Duration::from_millis(5) * CLIENTS / 2;
+    // Each client adds 15 ms to the window, and no timer fires early. A direct client stays until the others have left.
+    let half_the_window = Duration::from_millis(15) * CLIENTS / 2;
     let late = ends.filter(|end| *end >= began + half_the_window).count();
     assert!(late >= 20, "{late} of {CLIENTS} clients have left late");
     assert!(direct.await.unwrap() >= began + half_the_window);
