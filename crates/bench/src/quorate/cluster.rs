@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryStreamExt};
 use parking_lot::Mutex;
-use quorate_client::{Client, Writes, v1};
+use quorate_client::{Client, v1};
 use quorate_local::{Cluster, ClusterConfig, Process, ProcessState};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,7 +36,6 @@ pub(crate) struct QuorateCluster {
     control: Client,
     /// The client whose write outages are measured. It has its own connections.
     measured_client: Client,
-    writes: Writes,
     rounds_started: AtomicU64,
     round: Mutex<Option<CurrentRound>>,
 }
@@ -63,13 +62,11 @@ impl QuorateCluster {
         cluster.ready(START_TIMEOUT).await?;
         let connect = || Client::connect(cluster.seeds()).map_err(BenchError::call("connect to the cluster"));
         let (control, measured_client) = (connect()?.with_deadline(CONTROL_TIMEOUT), connect()?);
-        let writes = measured_client.writes();
         create_database(&control, DATABASE).await?;
         Ok(Self {
             cluster,
             control,
             measured_client,
-            writes,
             rounds_started: AtomicU64::new(0),
             round: Mutex::new(None),
         })
@@ -172,8 +169,8 @@ impl QuorateCluster {
             layout: layout.clone(),
             id_before,
         });
-        let writes = self.writes.clone();
-        Ok(Arc::new(RoundWriter { layout, writes }))
+        let client = self.measured_client.clone();
+        Ok(Arc::new(RoundWriter { layout, client }))
     }
 
     async fn allocate_id(&self) -> Result<u64, BenchError> {
@@ -352,10 +349,8 @@ impl SystemUnderTest for QuorateCluster {
                 cluster,
                 control,
                 measured_client,
-                writes,
                 ..
             } = *self;
-            drop(writes);
             measured_client.close().await;
             control.close().await;
             cluster.stop(Duration::from_secs(10)).await;

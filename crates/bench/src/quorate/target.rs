@@ -7,7 +7,7 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use quorate_client::{Writes, v1};
+use quorate_client::{Client, v1};
 use quorate_types::limits::PARTITIONS_PER_COLLECTION_MAX;
 
 use crate::checker::{AckedWrite, History};
@@ -100,21 +100,15 @@ pub(super) fn partition_path(collection: &str, partition: &str) -> String {
 
 pub(super) struct RoundWriter {
     pub(super) layout: RoundLayout,
-    pub(super) writes: Writes,
+    pub(super) client: Client,
 }
 
 impl WriteTarget for RoundWriter {
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
-        let (kind, writes) = (self.layout.kind(sequence), self.writes.clone());
+        let (kind, client) = (self.layout.kind(sequence), self.client.clone());
         async move {
             match kind {
-                WriteKind::AllocateId => {
-                    let request = v1::AllocIdRequest {
-                        request: None,
-                        count: 1,
-                    };
-                    Ok(writes.send(request).await?.await?.first)
-                }
+                WriteKind::AllocateId => Ok(client.ids().allocate(1).await?.start),
                 WriteKind::CreatePartition {
                     collection,
                     partition,
@@ -125,7 +119,7 @@ impl WriteTarget for RoundWriter {
                         collection,
                         name: partition,
                     };
-                    Ok(writes.send(request).await?.await?.partition_id)
+                    Ok(client.root().create_partition(request).await?.partition_id)
                 }
             }
         }
