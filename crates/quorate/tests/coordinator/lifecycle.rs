@@ -15,8 +15,8 @@ use quorate_api::v1::root_client::RootClient;
 use quorate_client::Client;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
-use tonic::Request;
 use tonic::metadata::MetadataValue;
+use tonic::{Request, Streaming};
 
 use crate::cluster::{
     Cluster, LONG_TIMEOUT, ReservedPorts, WAIT, database, receive, rpc, trailer, with_timeout,
@@ -215,28 +215,29 @@ async fn a_replica_that_stops_sends_the_clients_of_a_load_balancer_away_one_afte
     let mut cluster = Cluster::start(1).await;
     let address = cluster.members[0].client_address.clone();
     let channel = crate::cluster::channel(&address);
-    let watch_until_the_end = async |dialled: &str| {
+    let watch = async |dialled: &str| {
         let mut request = Request::new(v1::WatchTopologyRequest::default());
         let dialled = MetadataValue::from_bytes(dialled.as_bytes());
         request.metadata_mut().insert_bin("quorate-dialled-bin", dialled);
         let mut topology = rpc(ClusterClient::new(channel.clone()).watch_topology(request)).await;
         receive(&mut topology).await;
-        tokio::spawn(async move {
-            while topology.message().await.unwrap().is_some() {}
-            Instant::now()
-        })
+        topology
     };
-    let direct = watch_until_the_end(&address).await;
-    let balanced = join_all((0..CLIENTS).map(|_| watch_until_the_end("balancer:2379"))).await;
+    let end_of = async |mut topology: Streaming<v1::Topology>| {
+        while topology.message().await.unwrap().is_some() {}
+        Instant::now()
+    };
+    let direct = watch(&address).await;
+    let balanced = join_all((0..CLIENTS).map(|_| watch("balancer:2379"))).await;
 
     let began = Instant::now();
-    cluster.stop_replica(0).await;
-    let ends = join_all(balanced).await.into_iter().map(Result::unwrap);
+    let ends = join_all(balanced.into_iter().map(end_of));
+    let ((), direct_end, ends) = tokio::join!(cluster.stop_replica(0), end_of(direct), ends);
     // Each client adds 15 ms to the window, and no timer fires early. A direct client stays until the others have left.
     let half_the_window = Duration::from_millis(15) * CLIENTS / 2;
-    let late = ends.filter(|end| *end >= began + half_the_window).count();
+    let late = ends.iter().filter(|end| **end >= began + half_the_window).count();
     assert!(late >= 20, "{late} of {CLIENTS} clients have left late");
-    assert!(direct.await.unwrap() >= began + half_the_window);
+    assert!(direct_end >= began + half_the_window);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
