@@ -34,6 +34,8 @@ class Fleet(Pool):
         self._live = {}
         # The (worker, key, token) of each owned item in the latest listing.
         self._runs = set()
+        # The keys that the latest change has restarted.
+        self._changed = set()
 
     def print_history(self):
         print(f"  {len(self.all_events)} events of handlers")
@@ -78,7 +80,7 @@ class Fleet(Pool):
         ended = time.monotonic()
         if is_outage:
             stopped, self._runs = sum(event.what == "stop" for event in self.events[position:]), set()
-            self._settle()
+            self._settle(may_restart=True)
             print(f"{stopped} runs stopped, all were ready after {time.monotonic() - ended:.1f} s, ", end="", flush=True)
             position = len(self.events)
         before = {run for run in self._runs if run[0] in self._live}
@@ -88,13 +90,11 @@ class Fleet(Pool):
         self._wait_for_events("stop", changed.values(), position)
         print(f"recovered in {time.monotonic() - ended:.1f} s, ", end="", flush=True)
         self._settle()
-        if is_outage:
-            self._check_logs(r"a session has ended.*")
         print(f"{dials_in_network_of(survivor) - dials} dials, {len(before - self._runs) - len(changed)} other runs ended")
 
     def _change(self, keys):
-        payload = uuid.uuid4().hex.encode()
-        block_on(lambda: self._api.put_all((key, payload, 1) for key in keys))
+        payload, self._changed = uuid.uuid4().hex.encode(), set(keys)
+        block_on(lambda: self._api.put_all((key, payload, 1) for key in self._changed))
 
     def _wait_for_events(self, what, keys, position):
         missing = set(keys)
@@ -109,14 +109,16 @@ class Fleet(Pool):
 
         launcher.wait_for(f"the {what} of {len(missing)} items", arrived, pause=0.05)
 
-    def _settle(self):
+    def _settle(self, may_restart=False):
         pending = {}
 
         def settled():
             self._check_processes()
             items = block_on(self._api.list)
             runs = {(item.owner, item.key, item.token) for item in items if item.owner}
-            self._check_sessions(runs)
+            self._check_sessions()
+            if not may_restart:
+                self._check_deadlines(runs)
             self._check_nothing_set_aside(items)
             self._runs = runs
             counts = Counter(worker for worker, _, _ in runs)
@@ -125,7 +127,7 @@ class Fleet(Pool):
                 unready_standbys=self._standbys * len(items) - self._ready_standbys(),
                 runs_unlike_listing=len({(self._live.get(worker), key, token) for worker, key, token in runs} ^ self.running()),
                 extra_sessions=self._joined() - len(self._live),
-                # One item to change, and one whose token shows that the session has lasted.
+                # One item to change, and one whose token shows that the worker has not stopped.
                 workers_below_two_items=sum(counts[worker] < 2 for worker in self._live),
             )
             return not any(pending.values())
@@ -137,11 +139,16 @@ class Fleet(Pool):
         for label in set(self._live.values()):
             assert self.workers[label].poll() is None, f"{label} has exited: {(self.cluster.directory / f'{label}.log').read_text()[-2000:]}"
 
-    def _check_sessions(self, runs):
-        """No token outlasts its session, while balancing takes only some of a worker's items."""
-        expected = {worker for worker, _, _ in self._runs if worker in self._live}
-        lost = expected - {worker for worker, _, _ in self._runs & runs}
-        assert not lost, f"{len(lost)} of {len(expected)} live workers lost their sessions, such as {min(lost)}"
+    def _check_sessions(self):
+        logs = "".join((self.cluster.directory / f"{name}.log").read_text() for name in self.cluster.members)
+        lost = self._live.keys() & re.findall(r'a session has ended.* worker="([^"]*)"', logs)
+        assert not lost, f"{len(lost)} of {len(self._live)} live workers lost their sessions, such as {min(lost)}"
+
+    def _check_deadlines(self, runs):
+        """A worker that passes its deadline keeps no token, and starts the same items again. Balancing only takes items away."""
+        held = {(worker, key) for worker, key, _ in self._runs if key not in self._changed}
+        stopped = {worker for worker, key, _ in runs if (worker, key) in held} - {worker for worker, _, _ in self._runs & runs}
+        assert not stopped, f"{len(stopped)} of {len(self._live)} live workers stopped their items, such as {min(stopped)}"
 
     def _check_nothing_set_aside(self, items):
         keys = [item.key for item in items if item.state == PoolItem.STATE_SET_ASIDE]
