@@ -27,6 +27,8 @@ use crate::limits::ENTRY_BYTES_MAX;
 use crate::store::{Entry, EntryKind, LogState, Vote};
 
 const CHECKPOINT_VERSION: u8 = 1;
+/// Every record begins with this many zeros.
+pub(super) const LEADING_ZEROS: usize = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Record {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use quorate_types::Position;
 
 use super::padding;
-use super::record::Record;
+use super::record::{LEADING_ZEROS, Record};
 
 /// The intact records from byte `at` on, each with its bytes. Searches for the next one after damage.
 pub(super) fn intact_records(chunk: &[u8], mut at: usize) -> impl Iterator<Item = (Record, Range<usize>)> {
@@ -32,7 +32,7 @@ pub(super) fn decode_at(chunk: &[u8], start: usize) -> (Option<Record>, usize) {
 
 /// A type is a small number, and no record begins with as many zeros as an unwritten sector.
 fn may_start_record(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[0; 3]) && !bytes.starts_with(&[0; 32])
+    bytes.starts_with(&[0; LEADING_ZEROS]) && !bytes.starts_with(&[0; 32])
 }
 
 /// What the records after a damaged one show.
@@ -50,7 +50,7 @@ impl Remains {
         let commit = records.find_map(|(record, bytes)| match record {
             Record::Commit(position) => Some(Self {
                 has_later_write: chunk
-                    .get(bytes.end)
+                    .get(padding::start_after(bytes.end))
                     .is_some_and(|next| *next != padding::FIRST_BYTE),
                 committed: Some(position),
             }),

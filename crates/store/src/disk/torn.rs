@@ -10,15 +10,13 @@ use super::chunks::list_chunks;
 use super::directory::{DirectoryPaths, replace_file, sync_directory};
 use super::inspect::{LogScan, inspect_chunks};
 use super::padding::SECTOR_BYTES;
-use super::record::Record;
+use super::record::{LEADING_ZEROS, Record};
 use super::remains::{Remains, decode_at};
 use crate::error::OpenError;
 use crate::repair::TornWrite;
 use crate::store::Vote;
 
 const VOTE_RECORD_BYTES: usize = 29;
-/// Every record begins with this many zeros.
-const LEADING_ZEROS: usize = 3;
 
 pub(super) struct TornChunk {
     path: PathBuf,

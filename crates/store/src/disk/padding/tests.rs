@@ -51,7 +51,7 @@ impl Log {
     }
 }
 
-/// A chunk's file, as the writer leaves it after each write.
+/// A chunk's file, as the writer leaves it after each write. Its padding is short, which keeps the tests quick.
 #[derive(Clone, Default)]
 struct Written {
     file: Vec<u8>,
@@ -71,7 +71,7 @@ impl Written {
         records.iter().for_each(|record| record.encode(&mut write));
         let end = self.end + write.len();
         if is_padded {
-            pad(&mut write, self.end, self.file.len());
+            pad_in_steps(&mut write, self.end, self.file.len(), PAGE_BYTES);
         }
         let mut file = self.file.clone();
         file.resize(file.len().max(self.end + write.len()), 0);
@@ -173,6 +173,22 @@ fn no_subset_of_sectors_needs_more_repair_than_without_padding() {
 }
 
 #[test]
+fn no_lost_page_of_a_long_padding_loses_a_record() {
+    let log = Log::new();
+    let Written { mut file, end } = Written::up_to(3000, false).then(&write_of(400), false);
+    pad(&mut file, 0, 3000);
+    assert_eq!(file.len(), SMALL_WRITE_STEP_BYTES);
+    let pages = (end.next_multiple_of(PAGE_BYTES)..file.len()).step_by(PAGE_BYTES);
+    for start in pages {
+        for lost in [start..start + PAGE_BYTES, start..file.len(), PAGE_BYTES..start] {
+            let mut file = file.clone();
+            file[lost.clone()].fill(0);
+            assert_eq!(log.judge(&file), Verdict::Opens(Some(pos(1, 1))), "{lost:?}");
+        }
+    }
+}
+
+#[test]
 fn no_flipped_bit_loses_a_record() {
     let log = Log::new();
     let endings = [
@@ -199,6 +215,24 @@ fn no_flipped_bit_loses_a_record() {
                     "{ending:?} at {start}, bit {bit}: {verdict:?}"
                 );
                 file[bit / 8] ^= 1 << (bit % 8);
+            }
+        }
+    }
+}
+
+#[test]
+fn no_byte_that_turns_into_padding_loses_a_record() {
+    let log = Log::new();
+    for (start, bytes) in placements() {
+        let written = Written::up_to(start, true).then(&write_of(bytes), true);
+        for at in (start..start + 48).chain(written.end - 48..written.end) {
+            let mut file = written.file.clone();
+            if std::mem::replace(&mut file[at], FIRST_BYTE) != FIRST_BYTE {
+                let verdict = log.judge(&file);
+                assert!(
+                    !matches!(verdict, Verdict::Opens(_)),
+                    "{bytes} bytes at {start}, byte {at}: {verdict:?}"
+                );
             }
         }
     }
