@@ -29,6 +29,8 @@ pub(crate) fn start_timers(context: &JobContext, lessor: &Lessor, term: Term) ->
     run_blocking(|| {
         let image = context.applied_state.image();
         lessor.start_term(term, &image);
+        // An outage can begin before the first confirmation.
+        lessor.record_availability();
         image.revision()
     })
 }

@@ -6,8 +6,9 @@
 //!
 //! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that
 //! no other leader renewed anything between the two terms. Idle time counts only up to a leader's last
-//! ReadIndex round, so it includes no time after the leader was replaced or lost its majority. If the
-//! previous leader has crashed or is unreachable, leases keep their full TTL.
+//! ReadIndex round, so it includes no time after the leader was replaced or lost its majority. It leaves out
+//! the [outages](super::outages), and for a session the stalls of the client threads. If the previous leader has
+//! crashed or is unreachable, leases keep their full TTL.
 
 use std::sync::Arc;
 use std::time::Duration;

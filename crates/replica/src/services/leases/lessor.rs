@@ -17,6 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -77,6 +78,8 @@ pub(crate) struct Lessor {
     /// An etcd lease expires this long after its holder's connection broke. With `None`, connections are
     /// ignored.
     orphan_grace: Option<Duration>,
+    /// Whether any client thread reports that it runs. Without one, there are no stalls to measure.
+    has_client_threads: AtomicBool,
     pub(super) counters: OrphanCounters,
     /// Signalled when the next expiry may have moved earlier.
     pub(super) wake: Notify,
@@ -280,6 +283,7 @@ impl Lessor {
             running: Mutex::new(None),
             last_term: Mutex::new(None),
             orphan_grace,
+            has_client_threads: AtomicBool::new(false),
             counters,
             wake: Notify::new(),
         }
@@ -330,6 +334,11 @@ impl Lessor {
         // Within a term, no new first entry has decided the expiries that were in flight.
         let expiring = earlier.iter().flat_map(|last| &last.expiring).copied();
         let undecided = expiring.filter(|lease| timers.mark_expiring(*lease)).collect();
+        // The fleet's return can stall the client threads before their first report in this term.
+        let mut client_stalls = Outages::default();
+        if self.has_client_threads.load(Relaxed) {
+            client_stalls.on_confirmed(now);
+        }
         *self.running() = Some(TermTimers {
             term,
             first_started: earlier.is_none().then_some(now),
@@ -341,7 +350,7 @@ impl Lessor {
                 .map(|grace| OrphanTimers::new(self.started, now, grace)),
             timed_leases,
             outages: Outages::default(),
-            client_stalls: Outages::default(),
+            client_stalls,
             graces: BTreeMap::new(),
             evictions,
             undecided,
@@ -358,8 +367,13 @@ impl Lessor {
     fn stop_timers(&self, last_term: &mut Option<EndedTerm>) {
         let ended = self.running().take();
         if let Some(ended) = ended {
-            // The idle leases were inherited, so every outage of this term has hit them.
-            let idle = ended.timers.idle_leases(ended.outages.uptime(ended.confirmed_at));
+            // The idle leases were inherited, so every outage and stall of this term has hit them.
+            let uptime = ended.outages.uptime(ended.confirmed_at);
+            let served = uptime.min(ended.client_stalls.uptime(ended.confirmed_at));
+            let idle = ended.timers.idle_leases(|lease| match lease {
+                LeaseKey::Session(_) => served,
+                LeaseKey::Kv(_) => uptime,
+            });
             *last_term = Some(EndedTerm {
                 term: ended.term,
                 idle,
@@ -389,6 +403,7 @@ impl Lessor {
     }
 
     pub(crate) fn record_clients_served(&self) {
+        self.has_client_threads.store(true, Relaxed);
         if let Some(running) = self.running().as_mut() {
             running.client_stalls.on_confirmed(self.now());
         }

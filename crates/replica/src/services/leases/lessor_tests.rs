@@ -288,3 +288,44 @@ async fn a_session_ages_only_while_the_leader_serves_but_expires_under_lasting_o
         );
     }
 }
+
+/// Confirms the leadership in time, for `length`. The client threads run at each confirmation, or not at all.
+async fn lead(lessor: &Lessor, length: Duration, serves_clients: bool) {
+    for _ in 0..length.as_millis() / 50 {
+        advance(Duration::from_millis(50)).await;
+        lessor.record_availability();
+        lessor.record_confirmed_leadership(Instant::now());
+        if serves_clients {
+            lessor.record_clients_served();
+        }
+    }
+}
+
+// A new leader's client threads are busiest at the start of its term, when the whole fleet returns.
+#[tokio::test(start_paused = true)]
+async fn a_session_does_not_age_in_a_stall_from_before_the_term() {
+    let (image, lessor) = (with_sessions(1), Lessor::new(None, OrphanCounters::default()));
+    let ttl = Duration::from_millis(SESSION_TTL_MS_MIN);
+    lessor.record_clients_served();
+    lessor.start_term(Term(2), &image);
+    lead(&lessor, 5 * ttl, false).await;
+    assert_eq!(lessor.take_due(&[]), []);
+    lead(&lessor, ttl, true).await;
+    assert_eq!(lessor.take_due(&[]).len(), 1, "it ages after the stall");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_leader_does_not_count_a_stall_against_a_session() {
+    let (image, ttl) = (with_sessions(1), Duration::from_millis(SESSION_TTL_MS_MIN));
+    for (serves_clients, ended) in [(false, 0), (true, 1)] {
+        let lessor = Lessor::new(None, OrphanCounters::default());
+        lessor.start_term(Term(1), &image);
+        lessor.record_clients_served();
+        lead(&lessor, 5 * ttl, serves_clients).await;
+        lessor.start_term(Term(2), &image);
+        let idle = lessor.idle_leases_in(Term(1)).expect("an earlier term");
+        lessor.subtract_idle_times(&idle).await;
+        lead(&lessor, ttl / 4, true).await;
+        assert_eq!(lessor.take_due(&[]).len(), ended, "{serves_clients}");
+    }
+}

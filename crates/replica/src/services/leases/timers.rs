@@ -93,15 +93,15 @@ impl LeaseTimers {
         !self.unrenewed.is_empty()
     }
 
-    /// The leases not yet renewed in this term, with their idle time at `now`, in order of expiry.
-    pub(crate) fn idle_leases(&self, now: Duration) -> Vec<IdleLease> {
+    /// The leases not yet renewed in this term, in order of expiry, each with its idle time at its own `now`.
+    pub(crate) fn idle_leases(&self, now: impl Fn(LeaseKey) -> Duration) -> Vec<IdleLease> {
         let unrenewed = self.timers.iter().filter(|(lease, _)| self.is_unrenewed(**lease));
         let mut unrenewed: Vec<_> = unrenewed.collect();
         unrenewed.sort_by_key(|(_, timer)| timer.ttl_ends);
-        let idle = |timer: &Timer| (now + timer.ttl).saturating_sub(timer.ttl_ends);
+        let idle = |lease, timer: &Timer| (now(lease) + timer.ttl).saturating_sub(timer.ttl_ends);
         unrenewed
             .into_iter()
-            .map(|(lease, timer)| (*lease, idle(timer)))
+            .map(|(lease, timer)| (*lease, idle(*lease, timer)))
             .collect()
     }
 
@@ -382,7 +382,7 @@ mod tests {
         for lease in [A, B] {
             timers.start_inherited(lease, TTL, ms(1_010));
         }
-        assert_eq!(timers.idle_leases(ms(1_000)), [(A, ms(0)), (B, ms(0))]);
+        assert_eq!(timers.idle_leases(|_| ms(1_000)), [(A, ms(0)), (B, ms(0))]);
         timers.renew(B, ms(1_005));
         for lease in [A, B] {
             timers.subtract_idle_time(lease, ms(60), ms(1_000));
@@ -391,7 +391,7 @@ mod tests {
         assert_eq!(timers.time_left(B, ms(1_005)), Some(TTL), "B was renewed in time");
         timers.extend_to(A, ms(5_000));
         assert_eq!(
-            timers.idle_leases(ms(1_070)),
+            timers.idle_leases(|_| ms(1_070)),
             [(A, ms(130))],
             "an extension counts as idle"
         );
