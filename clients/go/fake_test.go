@@ -38,6 +38,10 @@ type fake struct {
 	watches, hurriedWatches atomic.Int32
 	// Whether only hurried streams name a new leader.
 	staggersForever bool
+	// Node 1 is dead to the others, so a call that is forwarded to it fails.
+	failsToForward bool
+	// The members advertise an address that nothing listens at, as behind a load balancer.
+	hidesMembers bool
 
 	mu      sync.Mutex
 	leader  *wire.LeaderHint
@@ -69,8 +73,13 @@ func newFake(t *testing.T, config Config, setups ...func(*fake)) *fake {
 		setup(f)
 	}
 	f.mu.Unlock()
-	f.elect(1, 1)
 	config.Seeds = []string{f.members[f.seed-1].ClientAddress}
+	if f.hidesMembers {
+		for _, member := range f.members {
+			member.ClientAddress = "127.0.0.1:1"
+		}
+	}
+	f.elect(1, 1)
 	conn, err := NewConn(config)
 	equal(t, err, nil)
 	t.Cleanup(func() { conn.Close() })
@@ -93,6 +102,9 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 	// The named node serves a forwarded topology stream. Other calls show the test where they have arrived.
 	if target, err := strconv.ParseUint(call.header("quorate-forward"), 10, 64); err == nil {
 		node = target
+		if f.failsToForward && node == 1 {
+			return status.Error(codes.Unavailable, "cannot reach node 1")
+		}
 	}
 	var watch wire.WatchTopologyRequest
 	if method == watchTopologyMethod {

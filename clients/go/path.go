@@ -3,6 +3,7 @@ package quorate
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -113,8 +114,12 @@ func (p *pathChooser) search(ctx context.Context, route *route, d doubt, backoff
 			quiet += pause
 		}
 	}
+	dialAt := time.Now().Add(oneWayLimit)
 	for _, trial := range p.plan(route, witness) {
 		d.waitForSilence(ctx, quiet)
+		if isUrgent && trial.shared == nil {
+			p.waitForNextLeader(ctx, dialAt)
+		}
 		began := time.Now()
 		if conn := p.openWithin(ctx, trial, replaces, 2*backoff); conn != nil {
 			if route == nil {
@@ -129,6 +134,14 @@ func (p *pathChooser) search(ctx context.Context, route *route, d doubt, backoff
 		sleep(ctx, pause, nil)
 	}
 	return nil
+}
+
+// waitForNextLeader gives the stagger its time, because forwarding to a dead leader fails at once.
+func (p *pathChooser) waitForNextLeader(ctx context.Context, limit time.Time) {
+	follows := func(open trial) bool { return open.shared.reportedLeader.Load() == p.leader.NodeId }
+	for ctx.Err() == nil && time.Now().Before(limit) && !p.topology.isHurried() && slices.ContainsFunc(p.otherPaths(nil), follows) {
+		sleep(ctx, trialPause, nil)
+	}
 }
 
 // giveLastChance returns the connection to use, unless the context ends first. It comes after the search, so that the

@@ -5,6 +5,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -75,4 +76,13 @@ func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
 	next := f.invoke("/test.Service/Method")
 	f.at(2).respond(&wire.Empty{})
 	equal(t, <-next, nil)
+}
+
+func TestAClientBehindALoadBalancerWaitsForTheStaggerBeforeItDials(t *testing.T) {
+	began := time.Now()
+	f := newFake(t, Config{}, func(f *fake) { f.hidesMembers, f.failsToForward = true, true })
+	for f.watches.Load() < 2 {
+		equal(t, sleep(f.ctx, 10*time.Millisecond, nil), false)
+	}
+	equal(t, time.Since(began) >= oneWayLimit, true)
 }

@@ -55,15 +55,11 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 		delay = nextRedial(delay, responding != nil)
 		pause := jitter(delay)
 		// Behind a load balancer, the members' own addresses usually never work.
-		isHidden := held == nil && !t.hadDirectPath.Load() && !slices.Contains(t.seeds, address)
-		if isHidden {
-			pause *= redialHidden / redialMax
+		if held == nil && !t.hadDirectPath.Load() && !slices.Contains(t.seeds, address) {
+			sleep(ctx, pause*(redialHidden/redialMax), nil)
+			continue
 		}
 		isUrgent := sleep(ctx, pause, r.redial)
-		// The failover through the load balancer goes first.
-		if isUrgent && isHidden {
-			sleep(ctx, jitter(redialMax), nil)
-		}
 		// A client that has its leader leaves a dead replica alone.
 		if route, _ := t.currentRoute(); route != nil && !isUrgent && hasFailed && responding != nil && held.hasBroken() {
 			sleep(ctx, jitter(redialMax)-pause, r.redial)

@@ -56,6 +56,8 @@ class Fake:
         self.staggers_forever = False
         # While this is set, the probes for the leader are counted and get no response.
         self.is_leader_slow, self.held_probes = False, 0
+        # Whether a forwarded topology stream fails, as it does for a dead leader.
+        self.fails_to_forward = False
         self.elect(1, 1)
 
     def elect(self, node, term):
@@ -72,6 +74,8 @@ class Fake:
         return b""
 
     async def watch(self, node, request, context):
+        if self.fails_to_forward and "quorate-forward" in dict(context.invocation_metadata()):
+            await context.abort(Code.UNAVAILABLE, "cannot reach the leader")
         is_hurried = WatchTopologyRequest.FromString(request).hurried
         self.watches += not is_hurried
         self.hurried_watches += is_hurried

@@ -77,8 +77,11 @@ class Paths:
             witness = await doubt.find_witness(self._other_paths(current), pause)
             if not witness:
                 quiet += pause
+        dial_at = time.monotonic() + timers.ONE_WAY_LIMIT
         for path, shares in self._plan(current, witness):
             await doubt.wait_for_silence(quiet)
+            if is_urgent and not shares:
+                await self._wait_for_next_leader(path, dial_at)
             began = time.monotonic()
             if shares:
                 found = await self._share_within(path, 2 * backoff)
@@ -92,6 +95,14 @@ class Paths:
         if is_urgent or witness:
             await asyncio.sleep(pause)
         return None
+
+    async def _wait_for_next_leader(self, path: Connection, limit: float) -> None:
+        """Gives the stagger its time, because forwarding to a dead leader fails at once."""
+        while time.monotonic() < limit and self._may_wait_for(path) and path in self._replicas.connections():
+            await asyncio.sleep(timers.TRIAL_PAUSE)
+
+    def _may_wait_for(self, path: Connection) -> bool:
+        return path.last_report.leader.node_id == self._trials.leader.node_id and not self._replicas.hurry.is_on
 
     async def _give_last_chance(self, current: Connection, found: Connection, took: float) -> Connection:
         """This comes last, so that the current path does not lose to one that was tried after an outage."""
@@ -128,7 +139,7 @@ class Paths:
 
     async def _share_within(self, path: Connection, seconds: float) -> Connection | None:
         # A load balancer that is slow to pass messages on would take longer for a new connection.
-        if path.last_report.leader.node_id == self._trials.leader.node_id and not self._replicas.hurry.is_on:
+        if self._may_wait_for(path):
             seconds = max(seconds, timers.ONE_WAY_LIMIT)
         limit, responds = time.monotonic() + timers.REPORT_TIMEOUT, asyncio.create_task(path.responds())
 

@@ -75,13 +75,10 @@ class Redialer:
                 delay = next_redial(delay, self._any_responds())
                 pause = jitter(delay)
                 # Behind a load balancer, the members' own addresses usually never work.
-                is_hidden = not has_responded and self._may_be_hidden()
-                if is_hidden:
-                    pause *= timers.REDIAL_HIDDEN / timers.REDIAL_MAX
-                await wait_at_most(self.hurry, pause)
-                # The failover through the load balancer goes first.
-                if is_hidden and self.hurry.is_set():
-                    await asyncio.sleep(jitter(timers.REDIAL_MAX))
+                if not has_responded and self._may_be_hidden():
+                    await asyncio.sleep(pause * timers.REDIAL_HIDDEN / timers.REDIAL_MAX)
+                else:
+                    await wait_at_most(self.hurry, pause)
                 if seems_dead and self._has_leader():
                     await wait_at_most(self.hurry, jitter(timers.REDIAL_MAX) - pause)
                 self.hurry.clear()

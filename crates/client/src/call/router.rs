@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_host::entropy;
 use quorate_types::NodeId;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
@@ -40,6 +40,8 @@ pub(crate) struct Router {
     /// The client's view of the cluster: the cached leader, and a route (connection) to each replica.
     views: watch::Receiver<Arc<TopologyView>>,
     demand: Demand,
+    /// Signalled while this router waits for the leader. `None` if it waits for the stagger.
+    hurry_wanted: Option<Arc<Notify>>,
     target: Target,
     /// The leader version and the connection id of the last attempt at the leader that failed. A new path is
     /// tried at once, because the other replica that would be asked instead may be the forwarder that has failed.
@@ -70,6 +72,7 @@ impl Router {
         Self {
             views,
             demand: topology.demand.clone(),
+            hurry_wanted: Some(Arc::clone(&topology.hurry_wanted)),
             target,
             failed_leader: None,
             last_tried: None,
@@ -88,9 +91,11 @@ impl Router {
         self
     }
 
-    /// Waits longer for a new leader before trying another replica, for streams that all reconnect at once.
+    /// Waits longer for a new leader before trying another replica, and does not hurry the client. This is for
+    /// streams that all reconnect at once.
     pub(crate) fn with_longer_pause(mut self) -> Self {
         self.first_pause = PAUSE_FIRST;
+        self.hurry_wanted = None;
         self
     }
 
@@ -246,6 +251,9 @@ impl Router {
             if let Some(other) = self.next_non_leader(&view).filter(|_| pause_over) {
                 self.last_tried = Some(other.node);
                 self.failed_leader = None;
+                if let Some(hurry_wanted) = &self.hurry_wanted {
+                    hurry_wanted.notify_one();
+                }
                 return Some(other);
             }
             tokio::select! {

@@ -91,10 +91,7 @@ impl PathSearch<'_> {
             forwarding.map(|(path, link)| self.trials.try_path(path.clone(), Some(link.clone()), 0));
         let mut forwarding = FuturesUnordered::from_iter(forwarding).filter_map(std::future::ready);
         // A load balancer that is slow to pass messages on would take longer for a new connection.
-        let follows = links
-            .iter()
-            .any(|link| link.reported_leader == Some(self.trials.leader));
-        let limit = match follows && !self.trials.topology.is_hurried() {
+        let limit = match self.may_wait() {
             true => ONE_WAY_LIMIT,
             false => backoff / 2,
         };
@@ -105,8 +102,7 @@ impl PathSearch<'_> {
                 lenient_timeout(REPORT_TIMEOUT, self.wait_until_no_replica_follows()).await;
             }
         };
-        // Forwarding to a dead leader fails at once, and the next one is usually known by then.
-        let dial_at = Instant::now() + TRIAL_PAUSE;
+        let began = Instant::now();
         tokio::select! {
             biased;
             found = forwarding.next() => if found.is_some() {
@@ -115,7 +111,11 @@ impl PathSearch<'_> {
             () = doubt => {}
         }
         let dialling = async {
-            sleep_until(dial_at).await;
+            // Forwarding to a dead leader fails at once. A client that is not hurried gives the stagger its time.
+            sleep_until(began + TRIAL_PAUSE).await;
+            while began.elapsed() < ONE_WAY_LIMIT && self.may_wait() {
+                sleep(TRIAL_PAUSE).await;
+            }
             self.try_each(paths, Duration::ZERO, backoff).await
         };
         tokio::select! {
@@ -127,10 +127,19 @@ impl PathSearch<'_> {
 
     /// A replica that is cut off from the others still responds to a probe.
     async fn wait_until_no_replica_follows(&self) {
-        let follows = |(_, link): &(Path, Link)| link.reported_leader == Some(self.trials.leader);
-        while self.trials.paths().iter().any(follows) {
+        while self.any_replica_follows() {
             sleep(TRIAL_PAUSE).await;
         }
+    }
+
+    fn any_replica_follows(&self) -> bool {
+        let follows = |(_, link): &(Path, Link)| link.reported_leader == Some(self.trials.leader);
+        self.trials.paths().iter().any(follows)
+    }
+
+    fn may_wait(&self) -> bool {
+        let topology = self.trials.topology;
+        self.any_replica_follows() && !topology.is_hurried() && !topology.has_candidate()
     }
 
     /// Waits until a dial is justified. Returns the paths in the order of their trials, and how long it waited in vain.

@@ -50,12 +50,10 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
     loop {
         let (network, limit) = (network_after(failures, &network), backoff.response_timeout());
         let next_attempt = async {
-            if let Some(delay) = delay {
+            if let Some(delay) = delay.filter(|_| is_hidden) {
+                sleep(delay).await;
+            } else if let Some(delay) = delay {
                 let is_urgent = wait_to_redial(&topology, delay, &mut urgent_redials).await;
-                // The failover through the load balancer goes first.
-                if is_urgent && is_hidden {
-                    sleep(jittered(REDIAL_MAX, entropy::random_fraction())).await;
-                }
                 if seems_dead && !is_urgent && topology.views.borrow().leader_route.is_some() {
                     let rest = jittered(REDIAL_MAX, entropy::random_fraction()).saturating_sub(delay);
                     wait_to_redial(&topology, rest, &mut urgent_redials).await;

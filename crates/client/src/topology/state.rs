@@ -88,7 +88,7 @@ pub(crate) struct Topology {
     urgent_redials: watch::Sender<u64>,
     pub(crate) demand: Demand,
     /// Signalled while something waits for the leader. The client is then hurried for a while.
-    pub(super) hurry_wanted: Notify,
+    pub(crate) hurry_wanted: Arc<Notify>,
     pub(super) is_hurried: AtomicBool,
     pub(super) overdue_response: Notify,
     /// Signalled when a seed has named its cluster, and the others are awaited.
@@ -131,7 +131,7 @@ impl Topology {
             demand: Demand::default(),
             overdue_response: Notify::new(),
             early_report: Notify::new(),
-            hurry_wanted: Notify::new(),
+            hurry_wanted: Arc::default(),
             is_hurried: AtomicBool::new(false),
             has_candidate: AtomicBool::new(false),
             replicas_report_ips: AtomicBool::new(false),

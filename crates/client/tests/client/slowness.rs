@@ -9,6 +9,7 @@ use crate::cluster::{Cluster, spawn_allocate};
 use crate::model::address;
 
 const SECOND: Duration = Duration::from_secs(1);
+const BALANCER: u64 = 9;
 
 /// Node 1 leads, and the session has a TTL of three seconds.
 async fn start(nodes: u64) -> (Cluster, Client, Session) {
@@ -73,7 +74,6 @@ async fn searches_without_a_witness_back_off() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_behind_a_balancer_waits_for_a_slow_leader_unless_its_replica_is_cut_off() {
-    const BALANCER: u64 = 9;
     let cluster = Cluster::of_three().await;
     cluster.kill_all();
     cluster.model().holds_forwarded_calls.send_replace(true);
@@ -84,6 +84,38 @@ async fn a_client_behind_a_balancer_waits_for_a_slow_leader_unless_its_replica_i
     cluster[2].set_leader(1, None);
     sleep(SECOND / 2).await;
     assert!(cluster.network.dial_count(&address(BALANCER)) > 1);
+}
+
+/// Node 2 is behind the balancer. It names node 1 as the leader, and fails to forward to it.
+async fn start_behind_balancer() -> (Cluster, Client) {
+    let cluster = Cluster::of_three().await;
+    cluster.kill_all();
+    cluster[2].serve(&cluster.network, &address(BALANCER)).await;
+    let client = cluster.client_with_seeds(&[BALANCER]);
+    (cluster, client)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_behind_a_balancer_waits_for_the_stagger_before_it_dials_unless_a_call_waits() {
+    for has_call in [false, true] {
+        let (cluster, client) = start_behind_balancer().await;
+        let _call = has_call.then(|| spawn_allocate(&client, 1));
+        let has_dialled = || cluster.network.dial_count(&address(BALANCER)) > 1;
+        sleep(3 * SECOND).await;
+        assert_eq!(has_dialled(), has_call);
+        sleep(SECOND).await;
+        assert!(has_dialled());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_does_not_make_a_client_behind_a_balancer_dial_the_members() {
+    let (cluster, _client) = start_behind_balancer().await;
+    sleep(SECOND / 2).await;
+    let before = dials(&cluster);
+    cluster.elect(2, 2);
+    sleep(SECOND * 11 / 2).await;
+    assert_eq!(dials(&cluster), before);
 }
 
 #[tokio::test(start_paused = true)]
