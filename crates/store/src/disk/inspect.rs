@@ -55,7 +55,7 @@ pub(super) struct LogScan {
 pub(super) struct UnfinishedWrite {
     pub(super) path: PathBuf,
     pub(super) offset: u64,
-    /// Up to the first padding.
+    /// Up to the first padding. The zeros that fill a sector before that do not count alone.
     pub(super) bytes: u64,
 }
 
@@ -172,7 +172,11 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<Unfi
     let unfinished = UnfinishedWrite {
         path: chunk.path.clone(),
         offset,
-        bytes: (end - start) as u64,
+        bytes: if end > padding::start_after(start) {
+            (end - start) as u64
+        } else {
+            0
+        },
     };
     quorate_types::planted_bug!(TornTailAccepted => return Ok(unfinished););
     let rest = &file[start..end];

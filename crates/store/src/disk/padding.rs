@@ -32,7 +32,7 @@ pub(super) fn pad(write: &mut Vec<u8>, offset: usize, file_bytes: usize) {
     pad_in_steps(write, offset, file_bytes, step);
 }
 
-/// A file that grows ends at a multiple of `step`.
+/// Blank sectors extend the file to a multiple of `step`.
 fn pad_in_steps(write: &mut Vec<u8>, offset: usize, file_bytes: usize, step: usize) {
     let end = offset + write.len();
     let sector_end = end.next_multiple_of(SECTOR_BYTES);

@@ -36,10 +36,14 @@ impl Log {
         }
     }
 
-    fn judge(&self, chunk: &[u8]) -> Verdict {
-        let directory = self.directory.path();
-        let path = directory.join("r-00_000_000_000_000_000_000.wal");
+    fn write(&self, chunk: &[u8]) -> PathBuf {
+        let path = self.directory.path().join("r-00_000_000_000_000_000_000.wal");
         fs::write(&path, chunk).unwrap();
+        path
+    }
+
+    fn judge(&self, chunk: &[u8]) -> Verdict {
+        let (directory, path) = (self.directory.path(), self.write(chunk));
         let verdict = match inspect(directory, true, 0) {
             Ok(scan) => Verdict::Opens(scan.view.state().last),
             Err(error) if TornChunk::find(directory, &error).is_some() => Verdict::Torn,
@@ -169,6 +173,16 @@ fn no_subset_of_sectors_needs_more_repair_than_without_padding() {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn padding_is_not_reported_as_an_incomplete_write() {
+    let log = Log::new();
+    for end in 1020..=1024 {
+        log.write(&Written::up_to(end, true).file);
+        let unfinished = inspect(log.directory.path(), true, 0).unwrap().unfinished;
+        assert_eq!(unfinished.map_or(0, |write| write.bytes), 0, "{end}");
     }
 }
 
