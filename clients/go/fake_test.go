@@ -38,8 +38,8 @@ type fake struct {
 	watches, hurriedWatches atomic.Int32
 	// Whether only hurried streams name a new leader.
 	staggersForever bool
-	// Node 1 is dead to the others, so a call that is forwarded to it fails.
-	failsToForward bool
+	// This many more calls fail that are forwarded to node 1, as they do when it is dead.
+	failingForwards atomic.Int32
 	// The members advertise an address that nothing listens at, as behind a load balancer.
 	hidesMembers bool
 
@@ -102,7 +102,7 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 	// The named node serves a forwarded topology stream. Other calls show the test where they have arrived.
 	if target, err := strconv.ParseUint(call.header("quorate-forward"), 10, 64); err == nil {
 		node = target
-		if f.failsToForward && node == 1 {
+		if node == 1 && f.failingForwards.Add(-1) >= 0 {
 			return status.Error(codes.Unavailable, "cannot reach node 1")
 		}
 	}

@@ -118,7 +118,9 @@ func (p *pathChooser) search(ctx context.Context, route *route, d doubt, backoff
 	for _, trial := range p.plan(route, witness) {
 		d.waitForSilence(ctx, quiet)
 		if isUrgent && trial.shared == nil {
-			p.waitForNextLeader(ctx, dialAt)
+			if conn := p.forwardUntil(ctx, dialAt, backoff); conn != nil {
+				return conn
+			}
 		}
 		began := time.Now()
 		if conn := p.openWithin(ctx, trial, replaces, 2*backoff); conn != nil {
@@ -136,12 +138,20 @@ func (p *pathChooser) search(ctx context.Context, route *route, d doubt, backoff
 	return nil
 }
 
-// waitForNextLeader gives the stagger its time, because forwarding to a dead leader fails at once.
-func (p *pathChooser) waitForNextLeader(ctx context.Context, limit time.Time) {
-	follows := func(open trial) bool { return open.shared.reportedLeader.Load() == p.leader.NodeId }
-	for ctx.Err() == nil && time.Now().Before(limit) && !p.topology.isHurried() && slices.ContainsFunc(p.otherPaths(nil), follows) {
-		sleep(ctx, trialPause, nil)
+// forwardUntil gives the stagger its time, because forwarding to a dead leader fails at once.
+func (p *pathChooser) forwardUntil(ctx context.Context, limit time.Time, backoff time.Duration) *connection {
+	for ctx.Err() == nil && time.Now().Before(limit) {
+		open := p.otherPaths(nil)
+		found := slices.IndexFunc(open, p.mayWaitFor)
+		if found < 0 {
+			break
+		}
+		sleep(ctx, witnessInterval, nil)
+		if conn := p.openWithin(ctx, open[found], 0, 2*backoff); conn != nil {
+			return conn
+		}
 	}
+	return nil
 }
 
 // giveLastChance returns the connection to use, unless the context ends first. It comes after the search, so that the

@@ -80,9 +80,21 @@ func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
 
 func TestAClientBehindALoadBalancerWaitsForTheStaggerBeforeItDials(t *testing.T) {
 	began := time.Now()
-	f := newFake(t, Config{}, func(f *fake) { f.hidesMembers, f.failsToForward = true, true })
+	f := newFake(t, Config{}, func(f *fake) {
+		f.hidesMembers = true
+		f.failingForwards.Store(1000)
+	})
 	for f.watches.Load() < 2 {
 		equal(t, sleep(f.ctx, 10*time.Millisecond, nil), false)
 	}
 	equal(t, time.Since(began) >= oneWayLimit, true)
+}
+
+func TestAClientBehindALoadBalancerRepeatsAFailedForwardingOverItsConnection(t *testing.T) {
+	f := newFake(t, Config{}, func(f *fake) {
+		f.hidesMembers = true
+		f.failingForwards.Store(1)
+	})
+	route := f.conn.topology.wait(f.ctx)
+	equal(t, route != nil && route.link.owner != nil, true)
 }

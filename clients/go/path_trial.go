@@ -68,13 +68,17 @@ func (p *pathChooser) otherPaths(route *route) []trial {
 	})
 }
 
+func (p *pathChooser) mayWaitFor(open trial) bool {
+	return open.shared.reportedLeader.Load() == p.leader.NodeId && !p.topology.isHurried()
+}
+
 func (p *pathChooser) openWithin(ctx context.Context, trial trial, replaces uint64, timeout time.Duration) *connection {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var responds atomic.Bool
 	if trial.shared != nil {
 		// A load balancer that is slow to pass messages on would take longer for a new connection.
-		if trial.shared.reportedLeader.Load() == p.leader.NodeId && !p.topology.isHurried() {
+		if p.mayWaitFor(trial) {
 			timeout = max(timeout, oneWayLimit)
 		}
 		go func() { responds.Store(trial.shared.probe(ctx, &wire.ProbePathRequest{})) }()

@@ -72,7 +72,9 @@ impl TimestampSource {
     fn new(core: &Arc<Core>) -> Self {
         Self {
             core: Arc::clone(core),
-            router: Router::new(&core.topology, Target::Leader).safe_to_resend(),
+            router: Router::new(&core.topology, Target::Leader)
+                .safe_to_resend()
+                .urgent(true),
             stream: None,
             next_min: 0,
         }

@@ -80,8 +80,8 @@ class Paths:
         dial_at = time.monotonic() + timers.ONE_WAY_LIMIT
         for path, shares in self._plan(current, witness):
             await doubt.wait_for_silence(quiet)
-            if is_urgent and not shares:
-                await self._wait_for_next_leader(path, dial_at)
+            if is_urgent and not shares and (found := await self._forward_until(path, dial_at, backoff)):
+                return found
             began = time.monotonic()
             if shares:
                 found = await self._share_within(path, 2 * backoff)
@@ -96,10 +96,13 @@ class Paths:
             await asyncio.sleep(pause)
         return None
 
-    async def _wait_for_next_leader(self, path: Connection, limit: float) -> None:
+    async def _forward_until(self, path: Connection, limit: float, backoff: float) -> Connection | None:
         """Gives the stagger its time, because forwarding to a dead leader fails at once."""
         while time.monotonic() < limit and self._may_wait_for(path) and path in self._replicas.connections():
-            await asyncio.sleep(timers.TRIAL_PAUSE)
+            await asyncio.sleep(timers.WITNESS_INTERVAL)
+            if path in self._replicas.connections() and (found := await self._share_within(path, 2 * backoff)):
+                return found
+        return None
 
     def _may_wait_for(self, path: Connection) -> bool:
         return path.last_report.leader.node_id == self._trials.leader.node_id and not self._replicas.hurry.is_on

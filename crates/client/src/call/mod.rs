@@ -219,7 +219,7 @@ impl Caller {
         attempt_log: &mut AttemptLog,
         mut attempt: impl FnMut(Transport) -> AttemptFuture<A>,
     ) -> Result<Response<A>, CallError> {
-        let mut router = Router::new(&self.topology, options.target);
+        let mut router = Router::new(&self.topology, options.target).urgent(true);
         if options.effect != SideEffect::NonIdempotent {
             router = router.safe_to_resend();
         }

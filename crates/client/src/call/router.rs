@@ -40,8 +40,8 @@ pub(crate) struct Router {
     /// The client's view of the cluster: the cached leader, and a route (connection) to each replica.
     views: watch::Receiver<Arc<TopologyView>>,
     demand: Demand,
-    /// Signalled while this router waits for the leader. `None` if it waits for the stagger.
-    hurry_wanted: Option<Arc<Notify>>,
+    hurry_wanted: Arc<Notify>,
+    is_urgent: bool,
     target: Target,
     /// The leader version and the connection id of the last attempt at the leader that failed. A new path is
     /// tried at once, because the other replica that would be asked instead may be the forwarder that has failed.
@@ -72,7 +72,8 @@ impl Router {
         Self {
             views,
             demand: topology.demand.clone(),
-            hurry_wanted: Some(Arc::clone(&topology.hurry_wanted)),
+            hurry_wanted: Arc::clone(&topology.hurry_wanted),
+            is_urgent: false,
             target,
             failed_leader: None,
             last_tried: None,
@@ -91,11 +92,15 @@ impl Router {
         self
     }
 
-    /// Waits longer for a new leader before trying another replica, and does not hurry the client. This is for
-    /// streams that all reconnect at once.
+    /// An urgent router hurries the client while that has no route to the leader.
+    pub(crate) fn urgent(mut self, is_urgent: bool) -> Self {
+        self.is_urgent = is_urgent;
+        self
+    }
+
+    /// Waits longer for a new leader before trying another replica, for streams that all reconnect at once.
     pub(crate) fn with_longer_pause(mut self) -> Self {
         self.first_pause = PAUSE_FIRST;
-        self.hurry_wanted = None;
         self
     }
 
@@ -251,8 +256,8 @@ impl Router {
             if let Some(other) = self.next_non_leader(&view).filter(|_| pause_over) {
                 self.last_tried = Some(other.node);
                 self.failed_leader = None;
-                if let Some(hurry_wanted) = &self.hurry_wanted {
-                    hurry_wanted.notify_one();
+                if self.is_urgent {
+                    self.hurry_wanted.notify_one();
                 }
                 return Some(other);
             }

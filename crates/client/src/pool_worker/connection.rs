@@ -79,7 +79,9 @@ impl Connection {
         mut opener: Opener,
         slot: &mut Option<PoolStream>,
     ) -> Result<Infallible, SessionEnd> {
-        let mut router = Router::new(topology, Target::Leader).with_longer_pause();
+        let mut router = Router::new(topology, Target::Leader)
+            .with_longer_pause()
+            .urgent(is_urgent(self.ttl, self.is_strict));
         let mut next = opener.open(topology, &mut router, None, Duration::ZERO).await?;
         let monitor = self.monitor.clone();
         loop {

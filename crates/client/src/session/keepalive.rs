@@ -54,7 +54,9 @@ enum StreamEnd {
 impl KeepaliveTask {
     /// Runs until the session ends, its handle is dropped or the client is closed.
     pub(super) async fn run(mut self, mut stream: Box<SessionStream>) {
-        let mut router = Router::new(&self.core.topology, Target::Leader).with_longer_pause();
+        let mut router = Router::new(&self.core.topology, Target::Leader)
+            .with_longer_pause()
+            .urgent(is_urgent(self.ttl, false));
         let end = loop {
             // The old stream stays until there is a new one, because it may still work.
             match Box::pin(self.serve_and_replace(&mut router, &mut stream)).await {

@@ -16,7 +16,7 @@ use super::witness::ask_witnesses;
 use crate::deadline::{lenient_sleep, lenient_timeout};
 use crate::timers::{
     BACKOFF_MAX, BACKOFF_MIN, BACKOFF_RESET, ONE_WAY_LIMIT, REPORT_TIMEOUT, SILENCE, STALL, STALL_REPEATED,
-    TRIAL_PAUSE, jittered,
+    TRIAL_PAUSE, WITNESS_INTERVAL, jittered,
 };
 
 /// What the searches for one leader remember.
@@ -111,10 +111,9 @@ impl PathSearch<'_> {
             () = doubt => {}
         }
         let dialling = async {
-            // Forwarding to a dead leader fails at once. A client that is not hurried gives the stagger its time.
             sleep_until(began + TRIAL_PAUSE).await;
-            while began.elapsed() < ONE_WAY_LIMIT && self.may_wait() {
-                sleep(TRIAL_PAUSE).await;
+            if let Some(found) = self.forward_until(began + ONE_WAY_LIMIT, backoff).await {
+                return Some(found);
             }
             self.try_each(paths, Duration::ZERO, backoff).await
         };
@@ -123,6 +122,19 @@ impl PathSearch<'_> {
             Some(found) = forwarding.next() => Some(found),
             found = dialling => found,
         }
+    }
+
+    /// Gives the stagger its time, because forwarding to a dead leader fails at once.
+    async fn forward_until(&self, limit: Instant, backoff: Duration) -> Option<Found> {
+        while Instant::now() < limit && self.may_wait() {
+            sleep(WITNESS_INTERVAL).await;
+            let (path, link) = self.trials.paths().into_iter().next()?;
+            let trial = Box::pin(self.trials.try_path(path, Some(link), 0));
+            if let Some(found) = lenient_timeout(2 * backoff, trial).await.flatten() {
+                return Some(found);
+            }
+        }
+        None
     }
 
     /// A replica that is cut off from the others still responds to a probe.

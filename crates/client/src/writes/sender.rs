@@ -102,7 +102,9 @@ impl WriteSender {
 
     /// Runs until the client is closed, or all handles and pending writes are dropped.
     pub(super) async fn run(mut self) {
-        let mut router = Router::new(&self.core.topology, Target::Leader).safe_to_resend();
+        let mut router = Router::new(&self.core.topology, Target::Leader)
+            .safe_to_resend()
+            .urgent(true);
         while let Some(route) = self.next_route(&mut router).await {
             let served = Box::pin(self.serve(&route));
             let result = router.run_attempt(&route, served).await;

@@ -103,7 +103,7 @@ async fn a_client_behind_a_balancer_waits_for_the_stagger_before_it_dials_unless
         let has_dialled = || cluster.network.dial_count(&address(BALANCER)) > 1;
         sleep(3 * SECOND).await;
         assert_eq!(has_dialled(), has_call);
-        sleep(SECOND).await;
+        sleep(2 * SECOND).await;
         assert!(has_dialled());
     }
 }
