@@ -19,6 +19,8 @@ const PACKET_BYTES: usize = 1_400;
 /// TCP's shortest retransmission timeout. It doubles with each loss of the same packet.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 const RETRANSMISSIONS_MAX: u32 = 5;
+/// As in TCP, a write that waits for its retransmission does not notice a repair.
+pub(crate) const LOSS_DELAY_MAX: Duration = RETRANSMISSION.saturating_mul((1 << RETRANSMISSIONS_MAX) - 1);
 
 /// A fault of one direction of a link.
 #[derive(Debug, Clone, Copy)]

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::bad_links::Impairment;
+use crate::bad_links::{Impairment, LOSS_DELAY_MAX};
 use crate::cluster::{Report, print_on_panic};
 use crate::oracle::Oracle;
 use crate::report::Stats;
@@ -39,6 +39,8 @@ struct Scenario {
     cluster: Cluster,
     rng: StdRng,
     stats: Stats,
+    /// How long the current fault can still block a link after its repair.
+    lingers_for: Duration,
 }
 
 pub(crate) fn run(seed: u64) -> Report {
@@ -54,6 +56,7 @@ pub(crate) fn run(seed: u64) -> Report {
         cluster: Cluster::new(seed, setup, &oracle),
         rng: StdRng::seed_from_u64(seed),
         stats: Stats::default(),
+        lingers_for: Duration::ZERO,
     };
     let second = scenario.rng.random_range(0..EPISODES.len());
     let episodes = [(seed - FIRST_SEED) as usize % EPISODES.len(), second];
@@ -97,6 +100,9 @@ impl Scenario {
         self.cluster.trace("the fault ends");
         self.cluster.repair();
         crashed.iter().for_each(|host| self.cluster.start(*host));
+        // Otherwise the next episode's majority may not be healthy.
+        let lingers_for = std::mem::take(&mut self.lingers_for);
+        self.cluster.run_for(lingers_for.as_millis() as u64)?;
         self.cluster.reach_full_strength()
     }
 
@@ -149,6 +155,7 @@ impl Scenario {
 
     fn lose_packets(&mut self, hosts: &[usize]) -> usize {
         let percent = self.rng.random_range(25..=50);
+        self.lingers_for = LOSS_DELAY_MAX;
         self.impair_host(hosts, Impairment::Loss { percent })
     }
 
