@@ -47,13 +47,20 @@ pub(crate) fn choose_worker(
             .get(&worker.id)
             .map_or(0, |group| group.items.len() as u64)
     };
+    // The next run gives those items to the workers that look empty now.
+    let is_reclaiming = context.workers.lost.iter().any(|(_, count)| *count > 0);
     let has_room = |worker: &LiveWorker| {
         let others_max = state
             .load_groups
             .get(&worker.id)
             .map_or(u64::MAX, |group| group.size_max);
-        // A worker that has just restarted first shows that it can load its other items.
-        let is_starting = !loads_others(worker) && worker.pending() > group_size(worker);
+        // A worker that has just restarted first shows that it can load its other items. Before a crash can bring
+        // a verdict, it must also keep them running, or an outage of crashes would set aside one item after another.
+        let is_starting = if loads.alone > 0 && worker.only_restarts(kind) {
+            worker.count(kind) > group_size(worker) || is_reclaiming
+        } else {
+            !loads_others(worker) && worker.pending() > group_size(worker)
+        };
         worker.has_free_slot(kind)
             && !is_starting
             && group_size(worker) < size_max(worker, loads).min(others_max)

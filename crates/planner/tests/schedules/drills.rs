@@ -272,7 +272,8 @@ fn items_that_queued_through_an_outage_of_crashes_recover_together() {
     (0..5).for_each(|index| world.apply(Event::Set(index, Some(Defect::CrashesAfter(3_000)))));
     world.run(60_000);
     (0..5).for_each(|index| world.apply(Event::Set(index, None)));
-    assert!(world.within(25_000, all_run));
+    // The workers prove themselves in 16 s, and then each loads two items, one after the other.
+    assert!(world.within(27_000, all_run));
 }
 
 #[test]
