@@ -93,6 +93,9 @@ pub const RESTORE_MARK: u32 = 15;
 /// A transaction can require the owner of a pool's item, and set the item's value.
 pub const OWNER_CHECKS_AND_VALUES: u32 = 15;
 
+/// An item that fails after it was ready is retried within a second, however long that goes on.
+pub const QUICK_RETRIES: u32 = 15;
+
 /// Changes no command. No earlier release opens the directory any more, so the log may end with padding.
 pub const PADDED_LOG: u32 = 15;
 

@@ -79,7 +79,7 @@ pub(super) fn record_failure(
         age_ms,
         alone,
     };
-    item_health::transition(state, &failure, evidence);
+    item_health::transition(state, &failure, evidence, txn.counters.feature_level);
     worker::update_progress(txn, id, |progress| progress.recovered = 0);
     match evidence == Evidence::Served || state.previous.is_some() || state.failed_on.len() == 1 {
         _ if state.is_set_aside() => {}

@@ -1,6 +1,8 @@
 //! What an error or a hang does to an item. A good item becomes failing, and a failing one may be set aside. Only a run that
 //! lasts, a new payload or an operator's retry makes it good again.
 
+use quorate_state::feature;
+
 use super::failure::{Failure, Fault, after, backoff_end, elapsed_ms, proof_ms};
 use super::state::{ATTEMPTS_MAX, WorkState};
 
@@ -21,7 +23,12 @@ pub(crate) enum Evidence {
     Against,
 }
 
-pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence: Evidence) {
+pub(crate) fn transition(
+    state: &mut WorkState,
+    failure: &Failure<'_>,
+    evidence: Evidence,
+    feature_level: u32,
+) {
     let &Failure { fault, at, .. } = failure;
     state.add_failure(failure.worker, fault, failure.why, at, failure.alone);
     if evidence != Evidence::Served {
@@ -46,6 +53,8 @@ pub(crate) fn transition(state: &mut WorkState, failure: &Failure<'_>, evidence:
         }
         (true, true) => after(at, share_ms.clamp(MINUTE_MS, DAY_MS)),
         (true, false) => soon.max(after(at, share_ms.min(MINUTE_MS))),
+        // An item that was ready has not been down all that time.
+        (false, _) if failure.age_ms > 0 && feature_level >= feature::QUICK_RETRIES => soon,
         (false, _) => soon.max(after(at, share_ms.min(4_000))),
     };
     retry.leave_search();

@@ -1,7 +1,7 @@
 //! Each promise of docs/internals/placement.md by itself, with tighter bounds than a mean can give.
 
 use quorate_coordinator::{POOL_KIND, PolicySettings, PoolChange};
-use quorate_state::feature::{FEATURE_LEVEL_MAX, LASTING_RUNS, POOLS};
+use quorate_state::feature::{FEATURE_LEVEL_MAX, LASTING_RUNS, POOLS, QUICK_RETRIES};
 
 use crate::real::Real;
 use crate::schedule::{Defect, Event, Setup};
@@ -202,6 +202,47 @@ fn a_long_outage_of_crashes_does_not_lengthen_the_recovery() {
         (0..workers).for_each(|index| world.apply(Event::Set(index, None)));
         assert!(world.within(12_000, all_run), "{workers} {items} {delay_ms}");
     }
+}
+
+/// Some items load before each crash, so those in the queue behind them look like its cause.
+#[test]
+fn a_long_outage_of_crashes_does_not_hold_back_the_items_that_queue() {
+    for (workers, items, load_ms, restart_ms) in [(1, 16, 400, 200), (3, 15, 1_000, 5_000)] {
+        for (is_strict, renames) in [(false, false), (false, true), (true, false), (true, true)] {
+            let setup = Setup {
+                is_strict,
+                renames,
+                load_ms,
+                loaders: 4,
+                restart_ms,
+                ..setup(workers, items)
+            };
+            let mut world = start(setup);
+            (0..workers).for_each(|index| world.apply(Event::Set(index, Some(Defect::CrashesAfter(500)))));
+            world.run(600_000);
+            (0..workers).for_each(|index| world.apply(Event::Set(index, None)));
+            assert!(world.within(45_000, all_run), "{setup:?}");
+        }
+    }
+}
+
+#[test]
+fn an_item_that_fails_after_it_was_ready_is_retried_within_a_second_also_in_a_long_outage() {
+    let longest_wait_ms = |level| {
+        let mut world = World::new(Real::new(level), setup(3, 15));
+        (0..3).for_each(|index| world.apply(Event::Set(index, Some(Defect::FailsAfter(3_000)))));
+        for _ in 0..2_000 {
+            world.step();
+            world.measure_waits();
+        }
+        world.longest_wait_ms
+    };
+    assert_eq!(longest_wait_ms(QUICK_RETRIES), 1_100);
+    assert_eq!(
+        longest_wait_ms(QUICK_RETRIES - 1),
+        4_100,
+        "an older log replays as before"
+    );
 }
 
 #[test]
