@@ -1,5 +1,5 @@
 # The image of one replica, built from source. From the top of the repository:
-#   docker build -f deploy/Dockerfile -t quorate:0.10.0 .
+#   docker build -f deploy/Dockerfile -t quorate:0.11.0 .
 # With a binary at hand, Dockerfile.binary needs no compiler. Both end in the same image (deploy/check compares them).
 
 # Both must have the same C library, or the base a newer one.

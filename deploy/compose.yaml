@@ -1,7 +1,7 @@
 # Three replicas on one machine, each in its container: to try things out. They share a disk and a power supply, so this
 # is no way to keep data safe.
 #
-#   docker build -f deploy/Dockerfile -t quorate:0.10.0 .
+#   docker build -f deploy/Dockerfile -t quorate:0.11.0 .
 #   docker compose -f deploy/compose.yaml up -d
 #   curl -s 127.0.0.1:9091/readyz          (b at 9092, c at 9093; / is the console)
 #   docker compose -f deploy/compose.yaml kill --signal KILL a
@@ -12,7 +12,7 @@
 name: quorate
 
 x-replica: &replica
-  image: ${QUORATE_IMAGE:-quorate:0.10.0}
+  image: ${QUORATE_IMAGE:-quorate:0.11.0}
   # At every end, a fault's included; not after `stop`.
   restart: unless-stopped
   # Longer than the longest orderly stop; a stop takes well under a second when nothing hangs.
@@ -52,7 +52,7 @@ x-replica: &replica
 services:
   # Creates the cluster's secret at the first start.
   secret:
-    image: ${QUORATE_IMAGE:-quorate:0.10.0}
+    image: ${QUORATE_IMAGE:-quorate:0.11.0}
     entrypoint: [sh, -c, "test -e secret || quorate secret create secret"]
     working_dir: /var/lib/quorate
     network_mode: none

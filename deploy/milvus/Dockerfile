@@ -1,7 +1,7 @@
 # Milvus' own image, with `quorate proxy` around whatever command it is given. See docs/etcd/milvus.md.
 #   docker build -t milvus-quorate:v2.6.15 deploy/milvus
 
-ARG QUORATE_IMAGE=quorate:0.10.0
+ARG QUORATE_IMAGE=quorate:0.11.0
 ARG MILVUS_IMAGE=docker.io/milvusdb/milvus:v2.6.15
 
 FROM ${QUORATE_IMAGE} AS quorate

@@ -6,7 +6,7 @@ services:
       # Relative to the first compose file.
       context: milvus
       args:
-        QUORATE_IMAGE: ${QUORATE_IMAGE:-quorate:0.10.0}
+        QUORATE_IMAGE: ${QUORATE_IMAGE:-quorate:0.11.0}
         MILVUS_IMAGE: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.15}
     environment:
       QUORATE_SEEDS: a:2379,b:2379,c:2379

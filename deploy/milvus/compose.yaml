@@ -1,6 +1,6 @@
 # Adds a standalone Milvus to the three replicas of ../compose.yaml, to try things out:
 #
-#   docker build -f deploy/Dockerfile -t quorate:0.10.0 .
+#   docker build -f deploy/Dockerfile -t quorate:0.11.0 .
 #   docker compose -f deploy/compose.yaml -f deploy/milvus/compose.yaml up -d --wait
 #   curl -s 127.0.0.1:9094/healthz         (clients of Milvus: 127.0.0.1:19530)
 #

@@ -100,7 +100,7 @@ pub const QUICK_RETRIES: u32 = 15;
 pub const PADDED_LOG: u32 = 15;
 
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
-pub const FEATURE_LEVEL_MIN: u32 = 14;
+pub const FEATURE_LEVEL_MIN: u32 = 15;
 
 /// The highest level that this binary supports.
-pub const FEATURE_LEVEL_MAX: u32 = 15;
+pub const FEATURE_LEVEL_MAX: u32 = 16;

@@ -15,7 +15,7 @@ impl Release {
         minor: number(env!("CARGO_PKG_VERSION_MINOR")),
     };
     /// The oldest release that a peer may run.
-    pub(crate) const PREVIOUS: Self = Self { major: 0, minor: 9 };
+    pub(crate) const PREVIOUS: Self = Self { major: 0, minor: 10 };
 }
 
 impl fmt::Display for Release {
