@@ -434,30 +434,6 @@ async fn a_data_node_that_is_dropped_or_closed_releases_its_channel_before_it_mo
     }
 }
 
-/// A client of 0.9.0 asks for a tunnel first, and lets the replica forward its calls only after the refusal.
-#[tokio::test(start_paused = true)]
-async fn a_connect_request_is_refused_at_once() {
-    let setup = Setup::new(3, SECOND).await;
-    let target = format!(
-        "node-{}.quorate.invalid:443",
-        setup.client.ready().await.unwrap().node.0
-    );
-    let mut stream = setup
-        .network
-        .inner
-        .dial(&address(setup.follower()))
-        .await
-        .unwrap();
-    let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut status = [0; 10];
-    timeout(SECOND / 10, stream.read_exact(&mut status))
-        .await
-        .unwrap()
-        .unwrap();
-    assert_eq!(&status, b"HTTP/1.1 4");
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_slow_dial_or_handshake_connects_as_soon_as_it_ends() {
     let setup = Setup::new(1, SECOND).await;

@@ -31,7 +31,7 @@ struct Options {
     is_forwarded: bool,
     /// Like a generated client, it does not name its process on topology streams.
     is_anonymous: bool,
-    /// Like a worker of 0.9.0, it keeps no deadline.
+    /// It keeps no deadline.
     allows_overlap: bool,
     /// It says that it has dialled a load balancer.
     is_behind_balancer: bool,

@@ -17,7 +17,7 @@ use crate::support::{
 use crate::traffic::{Traffic, transfer};
 
 /// The previous release, and its feature level (which gates new features, like etcd's cluster version).
-const RELEASE: (&str, u32) = ("0.9.0", 14);
+const RELEASE: (&str, u32) = ("0.10.0", 15);
 /// Longer than any delay before a leader raises the feature level.
 const LEVEL_RAISE_WAIT: Duration = Duration::from_secs(3);
 

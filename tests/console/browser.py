@@ -119,7 +119,7 @@ def old_peers(browser, stack, quorate, released, screenshots):
     with opened(browser, cluster.consoles["a"]) as page:
         expect(page.locator("#leader .value")).to_have_text("b")
         expect(page.locator("#health")).to_contain_text("3 of 3 voters up")
-        expect(member(page, "c")).to_contain_text(re.compile(r"Follower.*0\.9\.0"))
+        expect(member(page, "c")).to_contain_text(re.compile(r"Follower.*0\.10\.0"))
         expect(page.locator("#warnings")).to_contain_text("The replicas run different versions")
         photograph(page, screenshots / "old-peers")
 
@@ -127,7 +127,7 @@ def old_peers(browser, stack, quorate, released, screenshots):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("quorate", help="the binary to test")
-    parser.add_argument("released", help="the binary of release 0.9.0")
+    parser.add_argument("released", help="the binary of the previous release")
     parser.add_argument("screenshots", type=Path, help="the directory for the screenshots")
     arguments = parser.parse_args()
     chromium = shutil.which("chromium") or parser.error("chromium is not on PATH")

@@ -1,6 +1,5 @@
 """Scenarios for the Helm chart. Each gets an empty namespace, and leaving a `Workload` checks its writes."""
 
-import itertools
 import json
 import os
 import shutil
@@ -250,22 +249,18 @@ def rollbacks(namespace):
 
 
 def previous_release(namespace):
-    """The previous release, with authentication, is upgraded and then closed. A restore whose values are still set is not repeated."""
+    """The previous release, with open ports and authentication, is upgraded and then closed. A restore whose values are still set is not repeated."""
     archive = namespace.run("git", "archive", PREVIOUS_COMMIT, CHART)
     namespace.run("tar", "-x", "-C", namespace.directory, stdin=archive)
     release = Release(namespace, namespace.directory / CHART)
     namespace.kubectl("create", "secret", "generic", "root", "--from-literal=password=secret")
-    release.install(*BACKUPS, "auth.rootSecretName=root")
+    release.install(*BACKUPS, "auth.rootSecretName=root", "openPeerPort=true", "openClientPort=true")
     release.upgrade("restore.id=a", f"restore.file={release.back_up('first')}", f"minReadySeconds={MIN_READY_S}")
     release.chart = CHART
     with Workload(namespace, Access(password="secret")) as load:
         with load.no_failed_call():
             old = namespace.pods
-            steps = ("openPeerPort=true", "openClientPort=true", "settings.require_permissions=false")
-            for incomplete in ((), *itertools.combinations(steps, 2)):
-                assert "To upgrade from 0.9.0" in fails(lambda values=incomplete: release.upgrade(*values))
-            assert namespace.pods == old, "a refused upgrade touched a pod"
-            release.upgrade(*steps)
+            release.upgrade()
             namespace.wait_ready(3, replaced=old.values())
             release.test()
             release.back_up("second")

@@ -16,8 +16,6 @@ from namespace import ROOT
 from release import PREVIOUS_COMMIT, PREVIOUS_VERSION
 from workload import Workload
 
-from clients import Access
-
 
 def apply(namespace, root=ROOT, replicas=3, **variables):
     """Applies an overlay over the `dev` overlay of the source tree at `root`."""
@@ -35,14 +33,14 @@ def apply(namespace, root=ROOT, replicas=3, **variables):
 def install_previous(namespace):
     archive = namespace.run("git", "archive", PREVIOUS_COMMIT, "deploy/kubernetes")
     namespace.run("tar", "-x", "-C", namespace.directory, stdin=archive)
+    create_secrets(namespace)
     apply(namespace, root=namespace.directory)
     namespace.wait_ready(3)
 
 
 def update_from_previous(namespace):
     old = namespace.pods
-    create_secrets(namespace)
-    apply(namespace, QUORATE_OPEN_PEER_PORT="true", QUORATE_OPEN_CLIENT_PORT="true")
+    apply(namespace)
     namespace.wait_ready(3, replaced=old.values())
     assert members(namespace) == voters(3)
     versions = {replica["status"]["version"] for replica in quorate(namespace, "status")["replicas"]}
@@ -52,14 +50,14 @@ def update_from_previous(namespace):
 def kustomize_update(namespace):
     """The kustomize files are applied over an installation of the previous release."""
     install_previous(namespace)
-    with Workload(namespace, Access()) as load, load.no_failed_call():
+    with Workload(namespace) as load, load.no_failed_call():
         update_from_previous(namespace)
 
 
 def kustomize_update_scaled(namespace):
     """The same after `kubectl scale`, so that the apply also takes two of five voters away."""
     install_previous(namespace)
-    with Workload(namespace, Access()) as load:
+    with Workload(namespace) as load:
         namespace.kubectl("scale", "statefulset", "quorate", "--replicas=5")
         namespace.wait_ready(5)
         with load.no_failed_call():

@@ -6,7 +6,7 @@ from cluster import members, voters
 from namespace import TIMEOUT_S
 
 CHART = "deploy/helm/quorate"
-PREVIOUS_VERSION, PREVIOUS_COMMIT = "0.9.0", "edc8e92d"
+PREVIOUS_VERSION, PREVIOUS_COMMIT = "0.10.0", "d6987537"
 # Backups that run only on request.
 BACKUPS = ("backup.enabled=true", "backup.schedule=0 0 29 2 *")
 

@@ -2,7 +2,6 @@
 
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
-from pools import RELEASED_PROGRAMS, Pool
 from replicas import Cluster, block_on, wait_for
 
 
@@ -54,34 +53,3 @@ def test_reports_and_values_outlast_the_leader_and_the_owner(pool, cluster, hand
     pool.workers["one"].terminate()
     (later,) = pool.settle(two=1)
     wait_for_report(pool, later, "second")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("handler", ["plain", "prepares"])
-@pytest.mark.parametrize("program", RELEASED_PROGRAMS, indirect=True)
-def test_a_released_worker_keeps_an_item_that_gets_a_value(pool, cluster, handler):
-    pool.put("a")
-    set_value(pool, "a", "early")
-    pool.start("one", handler)
-    runs = pool.settle(one=1)
-    set_value(pool, "a", "late")
-    # The order for this item comes after any about the value.
-    pool.put("b")
-    assert runs < pool.settle(one=2)
-    cluster.wait_until_whole()
-    cluster.kill(cluster.leader())
-    pool.put("c")
-    assert runs < pool.settle(one=3)
-    assert [event.what for event in pool.events] == 3 * ["start"]
-    assert report_of(pool, "a") == "unknown"
-
-
-@pytest.mark.slow
-def test_a_worker_that_reports_keeps_its_items_under_a_released_leader(built, program, tmp_path):
-    with Cluster(built("released"), tmp_path, "a") as cluster, Pool(cluster, program) as pool:
-        pool.put("a", "echo")
-        pool.start("one")
-        runs = pool.settle(one=1)
-        pool.put("b", "echo")
-        assert runs < pool.settle(one=2)
-        assert [event.what for event in pool.events] == 2 * ["start"]

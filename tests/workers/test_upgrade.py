@@ -46,11 +46,9 @@ def test_released_workers_keep_their_items(built, program, tmp_path):
         assert [event.what for event in pool.events] == len(runs) * ["start"]
 
 
-@pytest.mark.parametrize("require_login", ["false", "true"])
 @pytest.mark.parametrize("program", RELEASED_PROGRAMS, indirect=True)
-def test_a_worker_and_a_role_without_grants_outlast_the_upgrade(built, program, tmp_path, require_login):
-    # The previous release states the setting only to turn it on. Without it, a role's holder needs no login.
-    flags, login = (["--require-login=true"], ["--user=worker:word"]) if require_login == "true" else ([], [])
+def test_a_worker_and_a_role_with_a_login_outlast_the_upgrade(built, program, tmp_path):
+    flags = ["--require-permissions=false"]
     with Cluster(built("released"), tmp_path, flags=flags, login=Login("root", "secret")) as cluster, Pool(cluster, program) as pool:
         cluster.wait_until_whole()
         etcdctl = [Path(os.environ["QUORATE_ETCD_BIN"], "etcdctl"), f"--endpoints={cluster.seeds}", f"--command-timeout={WAIT_SECONDS}s"]
@@ -59,17 +57,14 @@ def test_a_worker_and_a_role_without_grants_outlast_the_upgrade(built, program, 
         pool.put("a")
         pool.start("one", QUORATE_USER="worker:word")
         runs = pool.settle(one=1)
-        role = ["run", "--role=r", f"--ttl={ROLE_TTL}s", f"--seeds={cluster.seeds}", *login]
+        role = ["run", "--role=r", f"--ttl={ROLE_TTL}s", f"--seeds={cluster.seeds}", "--user=worker:word"]
         cluster.spawn("role", [built("released"), *role, "--", "sh", "-c", "echo HOLDS; exec sleep 600"])
         wait_for(lambda: "HOLDS" in cluster.log("role").splitlines())
 
-        cluster.server = [built("quorate"), "serve", "--open-peer-port=true", "--open-client-port=true"]
+        cluster.server = [built("quorate"), "serve", *flags]
         for name in cluster.members:
             cluster.stop(name, by=signal.SIGTERM)
-            cluster.start(name, require_login="true" if flags else None)
-            assert cluster.processes[name].wait(WAIT_SECONDS) == 2
-            assert "require_permissions" in cluster.log(name)
-            cluster.start(name, require_login=require_login, require_permissions="false")
+            cluster.start(name)
             launcher.wait_for("the replica", lambda name=name: cluster.fetch(name, "/readyz"), OSError)
         cluster.kill(cluster.leader())
         pool.put("b")

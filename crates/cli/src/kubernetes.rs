@@ -246,19 +246,13 @@ impl From<RebuildFlags> for RebuildRequest {
 
 impl quorate_kubernetes::ClientSettings for ConnectionFlags {
     fn client(&self, seeds: Vec<String>) -> Result<Client, Error> {
-        let credentials = self.credentials(BuiltInLogin::Operator);
-        let client = credentials.and_then(|credentials| self.client_at(seeds, credentials));
-        client.map_err(to_kubernetes_error)
-    }
-
-    fn operator_client(&self, seeds: Vec<String>) -> Result<Option<Client>, Error> {
-        let Some(password) = self.operator_password()?.filter(|_| self.user.is_some()) else {
-            return Ok(None);
+        let credentials = match self.operator_password()? {
+            Some(password) => Some(Credentials::new(BuiltInLogin::Operator.name(), password)),
+            None => self
+                .credentials(BuiltInLogin::Operator)
+                .map_err(to_kubernetes_error)?,
         };
-        let credentials = Credentials::new(BuiltInLogin::Operator.name(), password);
-        self.client_at(seeds, Some(credentials))
-            .map(Some)
-            .map_err(to_kubernetes_error)
+        self.client_at(seeds, credentials).map_err(to_kubernetes_error)
     }
 
     fn operator_password(&self) -> Result<Option<String>, Error> {

@@ -52,9 +52,6 @@ pub const FEATURES_PATH: &str = "/quorate.proxy.v1.Proxy/Features";
 /// How the cluster treats leases.
 #[derive(Clone, Copy, prost::Message)]
 pub struct Features {
-    /// Every leader serves [`HEARTBEAT_PATH`]. Only a proxy of 0.9.0 reads this.
-    #[prost(bool, tag = "1")]
-    pub has_evictions: bool,
     /// The replica ends the leases of a silent client early.
     #[prost(bool, tag = "2")]
     pub has_lease_policy: bool,

@@ -84,10 +84,7 @@ async fn features(
 ) -> RpcResult<Features> {
     let image = replica.read_anywhere(deadline::of(request.metadata())).await;
     image.map_err(error::unavailable)?;
-    Ok(Response::new(Features {
-        has_evictions: true,
-        has_lease_policy,
-    }))
+    Ok(Response::new(Features { has_lease_policy }))
 }
 
 async fn heartbeat(

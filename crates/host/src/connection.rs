@@ -21,8 +21,7 @@ pub enum EndReason {
     ClosedByClient,
     /// The client sent nothing for too long.
     TimedOut,
-    /// The server closed the connection, because it is stopping or rejects what the client sent. Any end of
-    /// a relayed connection counts as this, because the relay may have caused it.
+    /// The server closed the connection, because it is stopping or rejects what the client sent.
     ClosedByServer,
 }
 
@@ -38,7 +37,7 @@ struct Inner {
     id: u64,
     remote: Option<SocketAddr>,
     has_short_ping_timeout: AtomicBool,
-    is_relayed: AtomicBool,
+    is_forwarded: bool,
     reads: AtomicU64,
     go_away: Notify,
     state: Mutex<State>,
@@ -102,16 +101,10 @@ impl Connection {
         self.0.has_short_ping_timeout.load(Ordering::Relaxed)
     }
 
-    /// Records that the connection passes through another replica. Returns false if that was known.
+    /// Whether this stands for a call that another replica has forwarded. Its end says nothing about the client.
     #[must_use]
-    pub fn mark_relayed(&self) -> bool {
-        !self.0.is_relayed.swap(true, Ordering::Relaxed)
-    }
-
-    /// Whether [`Self::mark_relayed`] was called.
-    #[must_use]
-    pub fn is_relayed(&self) -> bool {
-        self.0.is_relayed.load(Ordering::Relaxed)
+    pub fn is_forwarded(&self) -> bool {
+        self.0.is_forwarded
     }
 
     /// A number that rises whenever the client has sent something, which includes responses to pings.
@@ -176,11 +169,21 @@ impl ServedConnection {
     /// A new connection from the `remote` address.
     #[must_use]
     pub fn new(remote: Option<SocketAddr>) -> Self {
+        Self::open(remote, false)
+    }
+
+    /// Stands for the connection of a client at `remote`, whose call another replica has forwarded.
+    #[must_use]
+    pub fn forwarded(remote: Option<SocketAddr>) -> Self {
+        Self::open(remote, true)
+    }
+
+    fn open(remote: Option<SocketAddr>, is_forwarded: bool) -> Self {
         Self(Connection(Arc::new(Inner {
             id: entropy::random_u64().max(1),
             remote,
             has_short_ping_timeout: AtomicBool::new(false),
-            is_relayed: AtomicBool::new(false),
+            is_forwarded,
             reads: AtomicU64::new(0),
             go_away: Notify::new(),
             state: Mutex::new(State::Open(Vec::new())),

@@ -22,7 +22,7 @@ use crate::network::{BoxFuture, Listener, Network, Stream};
 /// A dial that ends or is dropped within this time neither continues nor takes over an earlier one.
 const SLOW_AFTER: Duration = Duration::from_millis(100);
 const CONTINUE_FOR: Duration = Duration::from_secs(30);
-/// The client port of an older release closes a connection that has sent nothing for five seconds.
+/// Well below the ten seconds after which a replica closes a connection that has sent nothing.
 const KEEP_FOR: Duration = Duration::from_secs(4);
 /// The limit for each target. A replica has four connections to a peer's port.
 const CONTINUED_MAX: usize = 4;

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::KubeClient;
 use crate::cluster::Cluster;
-use crate::connection::{ClientSettings, connect};
+use crate::connection::ClientSettings;
 use crate::error::Error;
 use crate::iteration::{Iteration, Planner};
 use crate::log::DedupLog;
@@ -78,7 +78,7 @@ async fn attempt(api: &KubeClient, options: &Options, connection: &dyn ClientSet
         return Ok(());
     }
     set.replicas = options.replicas;
-    let client = connect(connection, target.operator_addresses(&set)).await?;
+    let client = connection.client(target.operator_addresses(&set))?;
     let cluster = Cluster::read(connection, &client, &set, &options.target).await;
     let iteration = Iteration {
         api,

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::KubeClient;
 use crate::cluster::Cluster;
-use crate::connection::{ClientSettings, connect};
+use crate::connection::ClientSettings;
 use crate::error::Error;
 use crate::iteration::Iteration;
 use crate::log::DedupLog;
@@ -45,7 +45,7 @@ pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(
     let api = options.target.api()?;
     if options.check {
         let set = options.target.observe(&api).await?;
-        let client = connect(connection, options.target.operator_addresses(&set)).await?;
+        let client = connection.client(options.target.operator_addresses(&set))?;
         let result = check::run(connection, &client, &set, &options.target)
             .boxed_local()
             .await;
@@ -110,7 +110,7 @@ impl Reconciler<'_> {
         let advice = half_done
             .and_then(|(name, progress)| cancelled::advice(&set, &name, &progress, self.started.elapsed()));
         // A client is tied to one cluster id, which a rebuild changes, so each iteration creates a client.
-        let client = connect(self.connection, target.operator_addresses(&set)).await?;
+        let client = self.connection.client(target.operator_addresses(&set))?;
         let iteration = Iteration {
             api: self.api,
             target,

@@ -101,17 +101,6 @@ pub(crate) async fn check_logins_after_start(replica: Replica) {
     }
 }
 
-/// A replica that joins during an upgrade has no data to check until it has caught up.
-pub(crate) async fn check_permissions_after_start(replica: Replica) {
-    if replica.started().await.is_ok()
-        && replica
-            .stale_image()
-            .is_ok_and(|image| has_users_of_old_defaults(&image))
-    {
-        replica.refuse_formation(UNSTATED_PERMISSIONS.to_owned());
-    }
-}
-
 /// An import from etcd starts at `ETCD_OPERATIONS`, and has no workers or roles yet.
 fn has_users_of_old_defaults(image: &StateImage) -> bool {
     image.kv_auth().is_on() && (ETCD_OPERATIONS + 1..PERMISSIONS_BY_DEFAULT).contains(&image.feature_level())

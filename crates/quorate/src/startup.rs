@@ -235,11 +235,9 @@ impl StartOptions {
             }
         };
         let is_closed = self.is_closed(&own_config);
-        let needs_permissions_by_default = self.requirements.needs_permissions_by_default();
         let risks = Risks {
             lacks_built_in_logins: is_closed && secrets.is_none(),
-            // A store of the caller's is checked once the replica has started.
-            needs_permissions_by_default: needs_permissions_by_default && etcd_check.is_some(),
+            needs_permissions_by_default: self.requirements.needs_permissions_by_default(),
             joins: config.joins,
         };
         if let Some(why) = risks.check(&*store).await {
@@ -376,9 +374,6 @@ impl StartOptions {
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
         tasks.spawn(tokens.note_start());
-        if needs_permissions_by_default {
-            tasks.spawn(lockout::check_permissions_after_start(replica.clone()));
-        }
         if risks.lacks_built_in_logins && risks.joins {
             tasks.spawn(lockout::check_logins_after_start(replica.clone()));
         }

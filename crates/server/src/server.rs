@@ -328,8 +328,7 @@ impl ConnectionHandler {
         let Some((ended, was_shut_down)) = ended else {
             return;
         };
-        // A replica of 0.9.0 closes its tunnels when it stops, so their end says nothing about the client.
-        let is_by_server = was_shut_down || self.draining.is_cancelled() || served.connection().is_relayed();
+        let is_by_server = was_shut_down || self.draining.is_cancelled();
         // Publish why the connection ended, so that services can tell a client's crash from a shutdown.
         served.report_end(classify(recorder.end(), (&ended).into(), is_by_server));
         if let Err(error) = ended {

@@ -102,7 +102,6 @@ impl PathTrials<'_> {
         let probe = v1::ProbePathRequest {
             padding: vec![0; PADDING_BYTES],
             replaces,
-            ..Default::default()
         };
         self.probe(&connection.link, probe).await?;
         Ok(connection)

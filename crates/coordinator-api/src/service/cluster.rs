@@ -135,7 +135,6 @@ impl v1::cluster_server::Cluster for Cluster {
                 response.metadata_mut().append("quorate-member-ip", value);
             }
         }
-        response.metadata_mut().insert("quorate-forwards", 1.into());
         if let Some(connection) = connection {
             let id = connection.id().into();
             response.metadata_mut().insert("quorate-connection-id", id);

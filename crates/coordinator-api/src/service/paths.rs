@@ -1,9 +1,8 @@
-//! The `Paths` service: responds to a client's probes, and records which connections are relayed or replaced.
+//! The `Paths` service: responds to a client's probes, and records which connections are being replaced.
 
 use std::sync::Arc;
 
 use quorate_api::v1;
-use quorate_host::Connection;
 use tonic::{Request, Response};
 
 use super::handler::RpcResult;
@@ -14,10 +13,7 @@ pub(super) struct Paths(pub(super) Arc<CrashDetector>);
 #[tonic::async_trait]
 impl v1::paths_server::Paths for Paths {
     async fn probe(&self, request: Request<v1::ProbePathRequest>) -> RpcResult<v1::ProbePathResponse> {
-        let (_, extensions, probe) = request.into_parts();
-        if let Some(connection) = extensions.get::<Connection>().filter(|_| probe.relayed) {
-            let _ = connection.mark_relayed();
-        }
+        let probe = request.into_inner();
         if probe.replaces != 0 {
             self.0.on_replacement_announced(probe.replaces);
         }

@@ -164,7 +164,6 @@ impl PoolView {
         prefix: &str,
         page: &PageRequest,
     ) -> Result<Page<PoolItem>, Rejection> {
-        // A token holds a key of `ITEMS`, so that it also works at a replica of the last release.
         let after = page.after(&ITEMS.key(prefix))?;
         let after = after.as_ref().map(|key| String::from_utf8_lossy(&key[1..]));
         let items = self.items(prefix, after.as_deref());

@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, ReservedPorts, with_timeout};
 use crate::login::{enable_auth, log_in, with_token};
 
 /// The feature level of release 0.9.0.
-const PREVIOUS: u32 = 14;
+const BEFORE_PERMISSIONS: u32 = 14;
 
 /// The data directory of a cluster of one.
 struct Data {
@@ -118,7 +118,7 @@ async fn a_closed_replica_needs_a_secret_or_stored_users() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_data_with_authentication_needs_stated_permissions_until_it_is_upgraded() {
-    let data = Data::at_level(PREVIOUS, true).await;
+    let data = Data::at_level(BEFORE_PERMISSIONS, true).await;
     // A refusal that had raised the level would not be repeated.
     for builder in [data.builder(), data.builder().require_login(true)] {
         let why = refusal(builder).await;
@@ -136,9 +136,13 @@ async fn old_data_with_authentication_needs_stated_permissions_until_it_is_upgra
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stated_settings_other_old_data_and_imports_from_etcd_start() {
     let cases: [(u32, bool, fn(Builder) -> Builder); 4] = [
-        (PREVIOUS, true, |builder| builder.require_permissions(true)),
-        (PREVIOUS, true, |builder| builder.require_permissions(false)),
-        (PREVIOUS, false, |builder| builder),
+        (BEFORE_PERMISSIONS, true, |builder| {
+            builder.require_permissions(true)
+        }),
+        (BEFORE_PERMISSIONS, true, |builder| {
+            builder.require_permissions(false)
+        }),
+        (BEFORE_PERMISSIONS, false, |builder| builder),
         (ETCD_OPERATIONS, true, |builder| builder),
     ];
     for (level, has_auth, configure) in cases {

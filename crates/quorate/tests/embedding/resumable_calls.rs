@@ -105,7 +105,7 @@ async fn a_resend_gets_the_stored_value_and_repeats_only_the_other_steps() {
     let stored = cluster.at(0).store().get(table, &slot).await.unwrap().unwrap();
     assert_eq!(
         stored.value, b"\x08\x03\x22\x10/test.Echo/Unary\x32\x00",
-        "a leader of 0.9.0 reads this as a mark, and replays no response"
+        "the stored form of a commit without a response does not change"
     );
     for want in ["6", "7"] {
         let without_id = call(cluster.channel(0), "resumable".to_owned());

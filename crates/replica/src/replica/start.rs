@@ -97,7 +97,7 @@ impl StartupTask {
             node: plan.identity.node,
             boot: self.boot,
             feature_level_max: FEATURE_LEVEL_MAX,
-            release: Some(Release::CURRENT),
+            release: Release::CURRENT,
         };
         let (bootstrap, network) = (Arc::clone(&self.inner.bootstrap), Arc::clone(&self.host.network));
         let (faults, stop) = (

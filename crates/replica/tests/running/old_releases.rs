@@ -1,10 +1,9 @@
 //! Tests how a cluster treats a member whose hello shows an older release.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use quorate_state::feature::FEATURE_LEVEL_MIN;
 use quorate_types::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -13,8 +12,13 @@ use tokio::time::{sleep, timeout};
 
 use crate::harness::{TIMEOUT, TestCluster, WAIT, put};
 
-/// Responds to hellos as a release up to 0.9.0 does, with `level`. Records the node that sent each one.
-async fn greet(listener: TcpListener, node: NodeId, level: Arc<AtomicU32>, dialers: watch::Sender<Vec<u8>>) {
+/// Responds to hellos as `node`, without a release while `is_old`. Records the node that sent each one.
+async fn greet(
+    listener: TcpListener,
+    node: NodeId,
+    is_old: Arc<AtomicBool>,
+    dialers: watch::Sender<Vec<u8>>,
+) {
     loop {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut hello = [0; 64];
@@ -22,9 +26,10 @@ async fn greet(listener: TcpListener, node: NodeId, level: Arc<AtomicU32>, diale
             continue;
         }
         dialers.send_modify(|dialers| dialers.push(hello[39]));
-        hello[12..16].copy_from_slice(&level.load(SeqCst).to_be_bytes());
         hello[32..40].copy_from_slice(&node.0.to_be_bytes());
-        hello[56..60].fill(0);
+        if is_old.load(SeqCst) {
+            hello[56..60].fill(0);
+        }
         let sum = crc32fast::hash(&hello[..60]);
         hello[60..].copy_from_slice(&sum.to_be_bytes());
         let _ = stream.write_all(&hello).await;
@@ -39,10 +44,10 @@ async fn a_member_of_too_old_a_release_stays_out_of_raft_until_it_is_upgraded() 
     cluster.crash(2);
     let listener = cluster.take_over_liveness_address(2);
     listener.set_nonblocking(true).unwrap();
-    let level = Arc::new(AtomicU32::new(FEATURE_LEVEL_MIN - 1));
+    let is_old = Arc::new(AtomicBool::new(true));
     let (dialers, mut dialed) = watch::channel(Vec::new());
     let listener = TcpListener::from_std(listener).unwrap();
-    tokio::spawn(greet(listener, node, Arc::clone(&level), dialers));
+    tokio::spawn(greet(listener, node, Arc::clone(&is_old), dialers));
     let has_redialed = |dialers: &Vec<u8>, from| dialers.iter().filter(|node| **node == from).count() > 2;
     let refused = dialed.wait_for(|dialers| has_redialed(dialers, 1) && has_redialed(dialers, 2));
     drop(timeout(TIMEOUT, refused).await.unwrap().unwrap());
@@ -63,6 +68,6 @@ async fn a_member_of_too_old_a_release_stays_out_of_raft_until_it_is_upgraded() 
     sleep(Duration::from_secs(1)).await;
     assert!(!has_key());
 
-    level.store(FEATURE_LEVEL_MIN, SeqCst);
+    is_old.store(false, SeqCst);
     WAIT.until("the member catches up", async || has_key()).await;
 }

@@ -58,9 +58,7 @@ pub(super) fn open<B>(request: &mut Request<B>) -> Option<ServedConnection> {
     if envelope.is_workers_only {
         request.extensions_mut().insert(WorkersOnly::Port);
     }
-    let served = ServedConnection::new(envelope.address.and_then(|address| address.parse().ok()));
-    // The end of a forwarded stream says nothing about the client.
-    let _ = served.connection().mark_relayed();
+    let served = ServedConnection::forwarded(envelope.address.and_then(|address| address.parse().ok()));
     request.extensions_mut().insert(served.connection());
     Some(served)
 }

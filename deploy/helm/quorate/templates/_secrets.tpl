@@ -1,14 +1,5 @@
-{{/* `helm upgrade --reuse-values` from 0.9.0 leaves the values under `secret` unset. */}}
-{{- define "quorate.existingSecret" -}}
-{{ (.Values.secret).existingName | default "" }}
-{{- end }}
-
-{{- define "quorate.rotation" -}}
-{{ (.Values.secret).rotation | default "" }}
-{{- end }}
-
 {{- define "quorate.secretName" -}}
-{{ include "quorate.existingSecret" . | default (print (include "quorate.name" .) "-secret") }}
+{{ .Values.secret.existingName | default (print (include "quorate.name" .) "-secret") }}
 {{- end }}
 
 {{/* Empty under `helm template` and Argo CD, where `lookup` returns nothing, not even an empty list. */}}
@@ -24,12 +15,12 @@ Helm can see that none exists, and only once for all templates.
 {{- if not (hasKey . "quorateSecrets") }}
 {{- $live := lookup "v1" "Secret" .Release.Namespace (include "quorate.secretName" .) }}
 {{- $secrets := regexFindAll "\\S+" (dig "data" "secret" "" $live | b64dec) -1 }}
-{{- if and (include "quorate.seesCluster" .) (not (include "quorate.existingSecret" .)) }}
+{{- if and (include "quorate.seesCluster" .) (not .Values.secret.existingName) }}
 {{- $inUse := first $secrets | default (randAlphaNum 48) }}
 {{- $other := rest $secrets | default list | first | default (randAlphaNum 48) }}
 {{- /* Repeating a step changes nothing. Going from one step of a rotation to the other swaps the two. */}}
 {{- $wasSwitched := eq (dig "metadata" "annotations" "quorate/rotation" "" $live) "switch" }}
-{{- $rotation := include "quorate.rotation" . }}
+{{- $rotation := .Values.secret.rotation }}
 {{- if not $rotation }}
 {{- $secrets = list $inUse }}
 {{- else if eq $wasSwitched (eq $rotation "switch") }}

@@ -1,5 +1,5 @@
 {{- $secrets := include "quorate.secrets" . | fromJsonArray }}
-{{- if and $secrets (not (include "quorate.existingSecret" .)) -}}
+{{- if and $secrets (not .Values.secret.existingName) -}}
 # Both Secrets stay after an uninstall, as the volumes do, so that the clients' logins work with the next installation.
 apiVersion: v1
 kind: Secret
@@ -7,7 +7,7 @@ metadata:
   {{- include "quorate.metadata" (list . "-secret") | nindent 2 }}
   annotations:
     helm.sh/resource-policy: keep
-    quorate/rotation: {{ include "quorate.rotation" . | quote }}
+    quorate/rotation: {{ .Values.secret.rotation | quote }}
 data:
   secret: {{ print (join "\n" $secrets) "\n" | b64enc | quote }}
 ---

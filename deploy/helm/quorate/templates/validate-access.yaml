@@ -1,35 +1,22 @@
-{{- /* Refuses a change that would split the replicas or lock their clients out, before anything is applied. */ -}}
+{{- /* Refuses a change that would split the replicas, before anything is applied. */ -}}
 {{- $name := include "quorate.name" . }}
-{{- $existing := include "quorate.existingSecret" . }}
+{{- $existing := .Values.secret.existingName }}
 {{- $fingerprints := include "quorate.fingerprints" . | splitList "," | compact }}
 {{- $hasTls := include "quorate.tlsSecret" . | empty | not }}
 {{- $fullStop := printf "kubectl -n %s delete statefulset %s --cascade=foreground" .Release.Namespace $name }}
-{{- $fromOpenRelease := print
-  "To upgrade from 0.9.0 or earlier, add --set openPeerPort=true,openClientPort=true,settings.require_permissions=true. "
-  "If authentication is on, keep its old rules: write settings.require_permissions=false unless you had set it, "
-  "and add auth.requireLogin=false if you have no auth.rootSecretName. Then close the ports as docs/operate/kubernetes.md says." }}
-{{- /* Helm cannot see whether authentication was turned on by hand, so every such upgrade states its rules. */}}
-{{- $statesRules := or (not .Values.auth.requireLogin) (hasKey (include "quorate.settings" . | fromJson) "QUORATE_REQUIRE_PERMISSIONS") }}
-{{- range .Values.extraEnv }}{{ $statesRules = or $statesRules (eq .name "QUORATE_REQUIRE_PERMISSIONS") }}{{ end }}
-{{- $keepsClients := and $statesRules (or .Values.openClientPort .Values.tls.clientSecretName) }}
-{{- if and $existing (include "quorate.rotation" .) }}
+{{- if and $existing .Values.secret.rotation }}
 {{- fail "secret.rotation is for the chart's own Secret; with secret.existingName, change the list in your Secret, and upgrade" }}
 {{- end }}
 {{- if and .Values.reconciler.continuous (not $existing) (not (include "quorate.seesCluster" .)) }}
-{{- fail (printf "a render without a cluster cannot keep a secret. Create the Secrets once, with `deploy/kubernetes/secrets %s | kubectl -n %s create -f -`, and add --set secret.existingName=%s-secret. %s" $name .Release.Namespace $name $fromOpenRelease) }}
+{{- fail (printf "a render without a cluster cannot keep a secret. Create the Secrets once, with `deploy/kubernetes/secrets %s | kubectl -n %s create -f -`, and add --set secret.existingName=%s-secret" $name .Release.Namespace $name) }}
 {{- end }}
 {{- range $ordinal := until 5 }}
 {{- with $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $ordinal) }}
 {{- $variables := dict }}
 {{- range (first $pod.spec.containers).env }}{{ $_ := set $variables .name (.value | default "") }}{{ end }}
-{{- $hasSecret := hasKey $variables "QUORATE_SECRET_FILE" }}
-{{- $usesSecret := and $hasSecret (not (hasKey $variables "QUORATE_OPEN_PEER_PORT")) }}
+{{- $usesSecret := not (hasKey $variables "QUORATE_OPEN_PEER_PORT") }}
 {{- $staysWithoutTls := not (or $hasTls (hasKey $variables "QUORATE_TLS_CA")) }}
-{{- $splits := and $staysWithoutTls (eq $usesSecret ($.Values.openPeerPort | default false)) }}
-{{- if and (not $hasSecret) (or $splits (not $keepsClients)) }}
-{{- fail (printf "%s has no secret yet, so this upgrade could lock out its peers or its clients. %s" $pod.metadata.name $fromOpenRelease) }}
-{{- end }}
-{{- if $splits }}
+{{- if and $staysWithoutTls (eq $usesSecret ($.Values.openPeerPort | default false)) }}
 {{- fail (printf "a rolling update cannot change openPeerPort, because %s would not reach the new pods. Keep the value, or stop all pods with `%s`, which keeps their volumes, and repeat this upgrade" $pod.metadata.name $fullStop) }}
 {{- end }}
 {{- if and $existing (not $fingerprints) }}

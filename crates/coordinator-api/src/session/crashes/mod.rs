@@ -323,7 +323,7 @@ impl CrashDetector {
 
     /// Whether a stream of `connection` has ended neither through a replica nor through a change of path.
     async fn is_closed_by_worker(&self, connection: &Connection) -> bool {
-        if connection.is_relayed() || self.lock().path_changes.is_announced(connection) {
+        if connection.is_forwarded() || self.lock().path_changes.is_announced(connection) {
             return false;
         }
         let ended = timeout(CONNECTION_END_TIMEOUT, connection.wait_for_end()).await;

@@ -37,7 +37,7 @@ pub(crate) enum Frame {
 }
 
 /// Encodes a hello. Field sizes in bytes: magic 8, version 4, feature level 4, cluster id 16, node id 8, boot
-/// id 16, major and minor version 2 each (or zeros), and a CRC of the preceding bytes 4.
+/// id 16, major and minor version 2 each, and a CRC of the preceding bytes 4.
 pub(crate) fn encode_hello(identity: &ProcessIdentity) -> [u8; HELLO_BYTES] {
     let mut bytes = [0; HELLO_BYTES];
     bytes[..8].copy_from_slice(&MAGIC);
@@ -46,10 +46,8 @@ pub(crate) fn encode_hello(identity: &ProcessIdentity) -> [u8; HELLO_BYTES] {
     bytes[16..32].copy_from_slice(&identity.cluster.to_bytes());
     bytes[32..40].copy_from_slice(&identity.node.0.to_be_bytes());
     bytes[40..56].copy_from_slice(&identity.boot.to_bytes());
-    if let Some(release) = identity.release {
-        bytes[56..58].copy_from_slice(&release.major.to_be_bytes());
-        bytes[58..60].copy_from_slice(&release.minor.to_be_bytes());
-    }
+    bytes[56..58].copy_from_slice(&identity.release.major.to_be_bytes());
+    bytes[58..60].copy_from_slice(&identity.release.minor.to_be_bytes());
     let sum = crc32fast::hash(&bytes[..60]);
     bytes[60..].copy_from_slice(&sum.to_be_bytes());
     bytes
@@ -72,10 +70,10 @@ pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<ProcessIdentity,
         cluster: ClusterId(u128_at(16)),
         node: NodeId(u64::from_be_bytes(std::array::from_fn(|i| bytes[32 + i]))),
         boot: BootId(u128_at(40)),
-        release: (u32_at(56) != 0).then(|| Release {
+        release: Release {
             major: u16::from_be_bytes([bytes[56], bytes[57]]),
             minor: u16::from_be_bytes([bytes[58], bytes[59]]),
-        }),
+        },
     })
 }
 
@@ -114,7 +112,7 @@ mod tests {
             node: NodeId(3),
             boot: BootId(u128::MAX - 1),
             feature_level_max: 1,
-            release: Some(Release { major: 1, minor: 2 }),
+            release: Release { major: 1, minor: 2 },
         }
     }
 
@@ -132,27 +130,6 @@ mod tests {
         let want = "51554f524c495645000000010000000100000000000000000000000000000007\
                     0000000000000003fffffffffffffffffffffffffffffffe00010002";
         assert_eq!(hex[..120], *want);
-    }
-
-    #[test]
-    fn a_hello_shows_whether_the_peer_is_too_old() {
-        let (previous, older) = (Release::PREVIOUS, Release { major: 0, minor: 8 });
-        for (release, feature_level_max, want) in [
-            (None, 13, true),
-            (None, 14, false),
-            (Some(older), 14, true),
-            (Some(previous), 14, false),
-            (Some(Release::CURRENT), 15, false),
-            (Some(Release { major: 9, minor: 0 }), 99, false),
-        ] {
-            let sent = ProcessIdentity {
-                release,
-                feature_level_max,
-                ..identity()
-            };
-            let received = decode_hello(&encode_hello(&sent)).expect("a valid hello");
-            assert_eq!((received, received.is_too_old()), (sent, want));
-        }
     }
 
     #[test]

@@ -217,7 +217,7 @@ impl LivenessLink {
 
     /// Checks the peer's release. A refused peer counts as absent, which is no evidence of a crash.
     fn admit(&mut self, remote: &ProcessIdentity) -> bool {
-        if !remote.is_too_old() {
+        if remote.release >= Release::PREVIOUS {
             self.peer_table.refused.remove(remote.node);
             return true;
         }

@@ -23,7 +23,6 @@ pub(crate) mod peer_table;
 pub(crate) mod release;
 mod shared_port;
 
-use quorate_state::feature::FEATURE_LEVEL_MIN;
 use quorate_types::{BootId, ClusterId, NodeId};
 
 use release::Release;
@@ -36,13 +35,5 @@ pub(crate) struct ProcessIdentity {
     pub(crate) boot: BootId,
     /// The highest feature level that this binary supports. The leader uses it to raise the cluster's level.
     pub(crate) feature_level_max: u32,
-    /// `None` from a release up to 0.9.0, whose age shows only in its feature level.
-    pub(crate) release: Option<Release>,
-}
-
-impl ProcessIdentity {
-    fn is_too_old(&self) -> bool {
-        self.feature_level_max < FEATURE_LEVEL_MIN
-            || self.release.is_some_and(|release| release < Release::PREVIOUS)
-    }
+    pub(crate) release: Release,
 }

@@ -11,7 +11,6 @@ use tonic::Status;
 use super::wire;
 use crate::consensus::raft::membership;
 use crate::consensus::raft::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
-use crate::consensus::raft::workarounds::commit_term;
 
 pub(crate) fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Status> {
     field.ok_or_else(|| Status::invalid_argument(format!("the field {name} is missing")))
@@ -103,12 +102,10 @@ pub(crate) fn to_append(request: AppendEntriesRequest<TypeConfig>) -> wire::Appe
 }
 
 pub(crate) fn from_append(request: wire::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
-    let vote = from_vote(request.vote)?;
     Ok(AppendEntriesRequest {
-        vote,
+        vote: from_vote(request.vote)?,
         prev_log_id: from_wire_log_id(request.prev),
-        // An older release can send a later term's commit position, which would commit overwritten entries.
-        leader_commit: commit_term::drop_if_from_later_term(&vote, from_wire_log_id(request.leader_commit)),
+        leader_commit: from_wire_log_id(request.leader_commit),
         entries: request
             .entries
             .into_iter()

@@ -3,7 +3,6 @@
 //!
 //! | Problem | Workaround |
 //! |---|---|
-//! | An append from Quorate 0.5.0 or earlier can carry a later leader's commit position | [`commit_term`] |
 //! | A leader does not step down for a higher vote that names it | [`uncast_votes`] |
 //! | A new leader ignores where a voter's log ends, and bisects it | [`voter_log`] |
 //! | The log is purged by entry count only, and a peer that hangs prevents every purge | [`log_size`] |
@@ -23,7 +22,6 @@
 //! | A leadership transfer cannot be cancelled, and ends only with an election | `failover::transfer` |
 //! | `initialize` makes every initial member campaign | `replica::bootstrap::first_entry` |
 
-pub(crate) mod commit_term;
 pub(crate) mod disk_waits;
 pub(crate) mod heartbeats;
 pub(crate) mod log_reads;
