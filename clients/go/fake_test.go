@@ -42,6 +42,8 @@ type fake struct {
 	failingForwards atomic.Int32
 	// The members advertise an address that nothing listens at, as behind a load balancer.
 	hidesMembers bool
+	// If set, a topology stream that opens at the address of node 2 gets this replica's reports.
+	impostor atomic.Pointer[wire.Topology]
 
 	mu      sync.Mutex
 	leader  *wire.LeaderHint
@@ -66,7 +68,7 @@ func newFake(t *testing.T, config Config, setups ...func(*fake)) *fake {
 		t.Cleanup(server.Stop)
 		f.servers = append(f.servers, server)
 		f.listening = append(f.listening, listener.Addr().String())
-		f.members = append(f.members, &wire.MemberInfo{ClientAddress: listener.Addr().String()})
+		f.members = append(f.members, &wire.MemberInfo{NodeId: i + 1, ClientAddress: listener.Addr().String()})
 	}
 	f.mu.Lock()
 	for _, setup := range setups {
@@ -106,6 +108,10 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 			return status.Error(codes.Unavailable, "cannot reach node 1")
 		}
 	}
+	identity := &wire.Topology{ClusterId: []byte("fake"), NodeId: node}
+	if impostor := f.impostor.Load(); impostor != nil && node == 2 {
+		identity = impostor
+	}
 	var watch wire.WatchTopologyRequest
 	if method == watchTopologyMethod {
 		if err := stream.RecvMsg(&watch); err != nil {
@@ -124,7 +130,7 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 				f.watches.Add(1)
 			}
 			stream.SetHeader(metadata.Pairs("quorate-connection-id", "7"))
-			stream.SendMsg(&wire.Topology{ClusterId: []byte("fake"), NodeId: node, Leader: f.leader, Members: f.members})
+			stream.SendMsg(&wire.Topology{ClusterId: identity.ClusterId, NodeId: identity.NodeId, Leader: f.leader, Members: f.members})
 			if watch.Hurried || !f.staggersForever {
 				elected = f.elected
 			}

@@ -185,7 +185,7 @@ func (t *topology) learnLeader(report *wire.Topology) bool {
 	return isOwn
 }
 
-// The callers of add, follow, choosePath, reroute and setRoute hold the lock.
+// The callers of add, follow, choosePath, reroute, hasOtherPath and setRoute hold the lock.
 func (t *topology) add(address string) *replica {
 	if t.replicas[address] == nil {
 		ctx, stop := context.WithCancel(t.ctx)
@@ -285,22 +285,21 @@ func (t *topology) hurryIfAlone(r *replica) {
 	}
 }
 
-// apply takes a report that the vote has admitted.
+// apply takes a report that the vote has admitted. It fails if the connection leads to the wrong replica.
 func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(report.ClusterId) == 0 {
-		r.err = errors.New("has not joined a cluster yet")
-		// A load balancer has other replicas, and this one may take long to start.
-		if t.cluster != nil && !t.hadDirectPath.Load() {
-			return r.err
-		}
-		return nil
+		return errors.New("has not joined a cluster yet")
+	}
+	owner := soleOwner(conn.address, report.Members)
+	if conn.leader == 0 && owner != nil && owner.NodeId != report.NodeId && t.hasOtherPath(report.NodeId, r) {
+		return fmt.Errorf("node %d responds in place of node %d", report.NodeId, owner.NodeId)
 	}
 	if r.conn != conn && conn.leader == 0 {
 		notify(t.connected)
 	}
-	if conn.leader == 0 && hasOneOwner(conn.address, report.Members) {
+	if conn.leader == 0 && owner != nil {
 		t.hadDirectPath.Store(true)
 	}
 	t.cluster, r.conn, r.node, r.err = report.ClusterId, conn, report.NodeId, nil
@@ -328,13 +327,25 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 	return nil
 }
 
-// Members that share an address advertise that of a load balancer.
-func hasOneOwner(address string, members []*wire.MemberInfo) bool {
-	owners := 0
-	for _, member := range members {
-		if member.ClientAddress == address {
-			owners++
+// A replica at another member's address is kept only as the sole path to it, as through a forwarded port.
+func (t *topology) hasOtherPath(node uint64, r *replica) bool {
+	for _, other := range t.replicas {
+		if other != r && other.node == node && other.conn.isReporting() {
+			return true
 		}
 	}
-	return owners == 1
+	return false
+}
+
+// soleOwner returns nil for an address that several members advertise, which is that of a load balancer.
+func soleOwner(address string, members []*wire.MemberInfo) (owner *wire.MemberInfo) {
+	for _, member := range members {
+		if member.ClientAddress == address {
+			if owner != nil {
+				return nil
+			}
+			owner = member
+		}
+	}
+	return owner
 }

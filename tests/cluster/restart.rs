@@ -1,4 +1,4 @@
-//! A replica can be restarted at once, and fails no etcd call while it starts.
+//! A replica can be restarted at once, fails no etcd call while it starts, and logs what it waits for.
 
 use futures_util::future::join_all;
 use quorate_api::etcdserverpb::PutRequest;
@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, channel, kill, terminate};
+use crate::support::{LONG_TIMEOUT, TestCluster, WAIT, channel, kill, read_log, terminate};
 
 const CONNECTIONS: usize = 400;
 
@@ -60,4 +60,24 @@ async fn a_put_waits_while_the_replica_replays_its_log() {
     .await;
     let response = KvClient::new(channel(&address)).put(put).await.unwrap();
     assert_eq!(response.into_inner().header.unwrap().revision, 2_002);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_stays_unready_logs_why_it_reaches_no_peer() {
+    let cluster = TestCluster::start(3).await;
+    for process in cluster.processes() {
+        kill(process).await;
+    }
+    let alone = &cluster.processes()[0];
+    alone.start().unwrap();
+    let parts = [
+        "this replica is not ready",
+        "b (node 2) cannot be reached",
+        "refused",
+    ];
+    let is_explained = |line: &str| parts.iter().all(|part| line.contains(part));
+    WAIT.until("the reason in the log", async || {
+        read_log(alone).lines().any(is_explained)
+    })
+    .await;
 }

@@ -8,6 +8,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import addresses_scenario
 import drain_scenario
 import drill_scenario
 import helm_scenarios
@@ -19,6 +20,7 @@ from namespace import Namespace
 SCENARIOS = [
     drill_scenario.drill,
     drain_scenario.drain,
+    addresses_scenario.swapped_addresses,
     *restore_scenarios.SCENARIOS,
     *kustomize_scenarios.SCENARIOS,
     *helm_scenarios.SCENARIOS,
@@ -27,8 +29,8 @@ BY_NAME = {scenario.__name__.replace("_", "-"): scenario for scenario in SCENARI
 DEFAULT = list(BY_NAME)
 # It has a stage of its own.
 BY_NAME["memory"] = memory_scenario.memory
-# It suspends kube-proxy, which would disturb another scenario.
-RUNS_ALONE = "drain"
+# The first suspends kube-proxy, and the second chooses the next pod's address. Both affect the whole node.
+RUN_ALONE = ("drain", "swapped-addresses")
 
 
 def passes(name, directory):
@@ -61,9 +63,9 @@ def main():
     def run(name):
         return passes(name, arguments.logs / name)
 
-    results = [run(name) for name in names if name == RUNS_ALONE]
+    results = [run(name) for name in names if name in RUN_ALONE]
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        results += pool.map(run, [name for name in names if name != RUNS_ALONE])
+        results += pool.map(run, [name for name in names if name not in RUN_ALONE])
     print(f"{sum(results)} of {len(results)} scenarios passed")
     return 0 if all(results) else 1
 

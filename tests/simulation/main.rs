@@ -37,10 +37,12 @@
 //! and `QUORATE_SIM_REPORT=page.md` writes a report. `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
 //!
 //! The seeds from 1,000,000 on run the short [`damage`] scenario instead, those from 2,000,000 on that of
-//! [`partial`] faults, those from 3,000,000 on that of [`sites`], and those from 4,000,000 on that of [`commands`].
+//! [`partial`] faults, those from 3,000,000 on that of [`sites`], those from 4,000,000 on that of [`commands`],
+//! and those from 5,000,000 on that of swapped and reused [`addresses`].
 //! A real pause of a process is not simulated: a frozen replica's own clock keeps running.
 #![allow(missing_docs)]
 
+mod addresses;
 mod bad_links;
 mod clock;
 mod cluster;
@@ -88,12 +90,13 @@ const REPORT_VAR: &str = "QUORATE_SIM_REPORT";
 /// The variable with a filter for the replicas' logs, which go to standard output with the trace.
 const LOG_VAR: &str = "QUORATE_SIM_LOG";
 /// The tests that `cargo test` can select by name.
-const TESTS: [(&str, fn() -> bool); 6] = [
+const TESTS: [(&str, fn() -> bool); 7] = [
     ("simulation", simulation),
     ("damage", damage),
     ("partial", partial),
     ("sites", sites),
     ("commands", commands),
+    ("addresses", addresses),
     ("sabotage", sabotage::run),
 ];
 
@@ -172,6 +175,10 @@ fn commands() -> bool {
     run_all(commands::FIRST_SEED..commands::FIRST_SEED + 2)
 }
 
+fn addresses() -> bool {
+    run_all(addresses::FIRST_SEED..addresses::FIRST_SEED + 2)
+}
+
 fn parse_seeds(text: &str) -> Option<Range<u64>> {
     let (first, end) = text.split_once("..")?;
     Some(first.parse().ok()?..end.parse().ok()?)
@@ -196,6 +203,7 @@ fn run_one(seed: u64) -> ExitCode {
             .init();
     }
     let report = match seed {
+        addresses::FIRST_SEED.. => addresses::run(seed),
         commands::FIRST_SEED.. => commands::run(seed),
         sites::FIRST_SEED.. => sites::run(seed),
         partial::FIRST_SEED.. => partial::run(seed),

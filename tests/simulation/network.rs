@@ -66,6 +66,8 @@ struct State {
     round_trips: BTreeMap<(IpAddr, IpAddr), Duration>,
     /// Replaces the source address of new liveness links, as a NAT gateway does.
     source: Option<IpAddr>,
+    /// The host names that lead to another machine than the one of that name.
+    names: BTreeMap<String, IpAddr>,
 }
 
 /// A bandwidth-limited link that carries all calls from one host to its peers.
@@ -98,6 +100,10 @@ impl NetworkFaults {
         self.lock()
             .round_trips
             .extend([((one, other), round_trip), ((other, one), round_trip)]);
+    }
+
+    pub(crate) fn set_name(&self, name: &str, machine: IpAddr) {
+        self.lock().names.insert(name.to_owned(), machine);
     }
 
     pub(crate) fn fake_source_ip(&self, source: IpAddr) {
@@ -209,7 +215,10 @@ impl Network for SimNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
             let (host, port) = split(address)?;
-            let ip = host.parse().unwrap_or_else(|_| turmoil::lookup(host));
+            let moved = self.net_faults.lock().names.get(host).copied();
+            let ip = moved
+                .or(host.parse().ok())
+                .unwrap_or_else(|| turmoil::lookup(host));
             Ok(vec![SocketAddr::new(ip, port)])
         })
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate_types::sabotage::{BUG_ENV, Bug, IS_BUILT_IN};
 
-use super::{SEED_VAR, damage, in_parallel, partial, run_in_child};
+use super::{SEED_VAR, addresses, damage, in_parallel, partial, run_in_child};
 
 /// A bug counts as missed after this many seeds.
 const SEEDS_MAX: usize = 40;
@@ -84,6 +84,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
         Bug::RepairWithoutMajority => &["without a healthy majority"],
         Bug::TornWriteDroppedEarly => &["has lost the acknowledged key", "diverged"],
         Bug::DegradedLeaderStays => &["a healthy majority does not serve"],
+        Bug::WrongConnectionKept => &["every name is right"],
         Bug::CopyAccepted => &["takes part in the cluster"],
         Bug::NoCrashQuorum
         | Bug::LeaseBypassTrusted
@@ -130,6 +131,7 @@ fn seeds_for(bug: Bug) -> Box<dyn Iterator<Item = u64>> {
         Bug::RepairWithoutMajority => Box::new(damage::seeds_with(damage::DAMAGED_MAJORITY)),
         Bug::TornWriteDroppedEarly => Box::new(damage::seeds_with(damage::TORN_WRITES)),
         Bug::DegradedLeaderStays => Box::new(partial::FIRST_SEED + 1..),
+        Bug::WrongConnectionKept => Box::new(addresses::FIRST_SEED..),
         _ => Box::new(1..),
     }
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::FutureExt;
 use quorate::MemoryDisk;
 use quorate_host::entropy;
 use tokio::sync::oneshot;
@@ -17,7 +18,7 @@ use crate::load::{ClientContext, etcd};
 use crate::network::{NetworkFaults, SimNetwork, member_config};
 use crate::oracle::Oracle;
 use crate::report::{self, Stats};
-use crate::small_host::{Host, NAMES, Observed, Order, Setup};
+use crate::small_host::{Host, NAMES, Observed, Order, Setup, run_other_installation};
 use crate::wall_clock::EPOCH;
 
 const TICK: Duration = Duration::from_millis(2);
@@ -36,6 +37,8 @@ pub(crate) struct Cluster {
     net_faults: NetworkFaults,
     oracle: Oracle,
     observed: Rc<RefCell<Observed>>,
+    /// The machine of each replica, and then the spare one.
+    machines: Rc<RefCell<Vec<usize>>>,
 }
 
 impl Cluster {
@@ -51,25 +54,70 @@ impl Cluster {
             .max_message_latency(TICK * 2)
             .tcp_capacity(65_536)
             .build();
+        let machine_count = setup.size + usize::from(setup.has_spare_machine);
         let mut cluster = Self {
+            machines: Rc::new(RefCell::new(Vec::from_iter(0..machine_count))),
             disks: (0..setup.size).map(|_| MemoryDisk::new()).collect(),
             sim,
             net_faults: NetworkFaults::default(),
             oracle: oracle.clone(),
             observed: Rc::default(),
         };
-        for (index, disk) in cluster.disks.iter().enumerate() {
-            let host = Host {
-                index,
-                setup,
-                disk: disk.clone(),
-                net_faults: cluster.net_faults.clone(),
-                oracle: oracle.clone(),
-                observed: Rc::clone(&cluster.observed),
-            };
-            cluster.sim.host(NAMES[index], move || host.clone().run());
+        let hosts = cluster.disks.iter().enumerate().map(|(index, disk)| Host {
+            index,
+            machine: index,
+            setup,
+            disk: disk.clone(),
+            net_faults: cluster.net_faults.clone(),
+            oracle: oracle.clone(),
+            observed: Rc::clone(&cluster.observed),
+        });
+        let hosts = Vec::from_iter(hosts);
+        for (machine, name) in NAMES[..machine_count].iter().enumerate() {
+            let (hosts, machines) = (hosts.clone(), Rc::clone(&cluster.machines));
+            let net_faults = cluster.net_faults.clone();
+            cluster.sim.host(*name, move || {
+                match hosts.iter().find(|host| machines.borrow()[host.index] == machine) {
+                    Some(host) => Host {
+                        machine,
+                        ..host.clone()
+                    }
+                    .run()
+                    .boxed_local(),
+                    None => run_other_installation(machine, net_faults.clone()).boxed_local(),
+                }
+            });
         }
         cluster
+    }
+
+    fn machine(&self, host: usize) -> &'static str {
+        NAMES[self.machines.borrow()[host]]
+    }
+
+    /// Both replicas must be down. Their names still lead to their old machines.
+    pub(crate) fn swap_machines(&self, one: usize, other: usize) {
+        self.machines.borrow_mut().swap(one, other);
+    }
+
+    /// Swaps the machines of `host`, which must be down, and of the other installation, which restarts at once.
+    pub(crate) fn move_to_spare_machine(&mut self, host: usize) {
+        let spare = self.disks.len();
+        self.net_faults
+            .set_running(self.sim.lookup(self.machine(spare)), false);
+        self.sim.crash(self.machine(spare));
+        self.swap_machines(host, spare);
+        self.start(spare);
+    }
+
+    /// Lets the name of `host` lead to its present machine.
+    pub(crate) fn update_name(&self, host: usize) {
+        self.trace(&format!(
+            "the name r{host} leads to the machine {}",
+            self.machine(host)
+        ));
+        self.net_faults
+            .set_name(NAMES[host], self.sim.lookup(self.machine(host)));
     }
 
     pub(crate) fn trace(&self, what: &str) {
@@ -158,7 +206,7 @@ impl Cluster {
 
     pub(crate) fn set_round_trip(&self, one: usize, other: usize, round_trip: Duration) {
         self.trace(&format!("r{one} and r{other} are {round_trip:?} apart"));
-        let [one, other] = [one, other].map(|host| self.sim.lookup(NAMES[host]));
+        let [one, other] = [one, other].map(|host| self.sim.lookup(self.machine(host)));
         self.sim.set_link_latency(one, other, round_trip / 2);
         self.net_faults.set_round_trip(one, other, round_trip);
     }
@@ -167,15 +215,15 @@ impl Cluster {
     pub(crate) fn set_silent(&self, host: usize, is_silent: bool) {
         for peer in (0..self.disks.len()).filter(|peer| *peer != host) {
             match is_silent {
-                true => self.sim.hold(NAMES[host], NAMES[peer]),
-                false => self.sim.release(NAMES[host], NAMES[peer]),
+                true => self.sim.hold(self.machine(host), self.machine(peer)),
+                false => self.sim.release(self.machine(host), self.machine(peer)),
             }
         }
     }
 
     pub(crate) fn impair(&self, from: usize, to: usize, impairment: Impairment) {
         self.trace(&format!("from r{from} to r{to}: {impairment:?}"));
-        let [from, to] = [from, to].map(|host| self.sim.lookup(NAMES[host]));
+        let [from, to] = [from, to].map(|host| self.sim.lookup(self.machine(host)));
         self.net_faults.bad_links().impair(from, to, impairment);
     }
 
@@ -190,16 +238,18 @@ impl Cluster {
 
     pub(crate) fn crash(&mut self, host: usize) {
         self.trace(&format!("r{host} crashes"));
-        self.net_faults.set_running(self.sim.lookup(NAMES[host]), false);
+        self.net_faults
+            .set_running(self.sim.lookup(self.machine(host)), false);
         self.observed.borrow_mut().healthy.remove(&host);
         self.disks[host].crash_torn();
-        self.sim.crash(NAMES[host]);
+        self.sim.crash(self.machine(host));
     }
 
     pub(crate) fn start(&mut self, host: usize) {
         self.trace(&format!("r{host} starts"));
-        self.net_faults.set_running(self.sim.lookup(NAMES[host]), true);
-        self.sim.bounce(NAMES[host]);
+        self.net_faults
+            .set_running(self.sim.lookup(self.machine(host)), true);
+        self.sim.bounce(self.machine(host));
     }
 
     pub(crate) fn run_for(&mut self, ms: u64) -> Result<(), String> {
@@ -232,7 +282,11 @@ impl Cluster {
 
     /// Runs until no disk is damaged, every replica votes, and each has read every acknowledged key.
     pub(crate) fn reach_full_strength(&mut self) -> Result<(), String> {
-        let deadline = self.sim.elapsed() + REPAIR_TIMEOUT;
+        self.reach_full_strength_within(REPAIR_TIMEOUT)
+    }
+
+    pub(crate) fn reach_full_strength_within(&mut self, limit: Duration) -> Result<(), String> {
+        let deadline = self.sim.elapsed() + limit;
         self.observed.borrow_mut().healthy.clear();
         loop {
             self.run_for(10)?;

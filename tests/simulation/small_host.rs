@@ -22,7 +22,8 @@ use crate::network::{NetworkFaults, SimNetwork, member_config};
 use crate::oracle::Oracle;
 use crate::wall_clock::SimClock;
 
-pub(crate) const NAMES: [&str; 5] = ["r0", "r1", "r2", "r3", "r4"];
+/// The names of the replicas, and of the machines on which they first run.
+pub(crate) const NAMES: [&str; 6] = ["r0", "r1", "r2", "r3", "r4", "r5"];
 const WRITE_PAUSE: Duration = Duration::from_millis(150);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const ORDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -47,6 +48,8 @@ pub(crate) struct Setup {
     pub(crate) profile: Profile,
     pub(crate) priorities: [i32; 5],
     pub(crate) calls_commands: bool,
+    /// There is one more machine, on which [another installation](run_other_installation) runs.
+    pub(crate) has_spare_machine: bool,
 }
 
 #[derive(Default)]
@@ -68,6 +71,7 @@ pub(crate) struct Observed {
 #[derive(Clone)]
 pub(crate) struct Host {
     pub(crate) index: usize,
+    pub(crate) machine: usize,
     pub(crate) setup: Setup,
     pub(crate) disk: MemoryDisk,
     pub(crate) net_faults: NetworkFaults,
@@ -75,12 +79,35 @@ pub(crate) struct Host {
     pub(crate) observed: Rc<RefCell<Observed>>,
 }
 
+/// Runs a replica that belongs to a cluster of its own, or an empty one that waits for a peer.
+pub(crate) async fn run_other_installation(machine: usize, net_faults: NetworkFaults) -> turmoil::Result {
+    let host = NAMES[machine];
+    let mut replicas = vec![member_config("other", &turmoil::lookup(host).to_string())];
+    if entropy::random_fraction() < 0.5 {
+        replicas.push(member_config("absent", "nowhere"));
+        replicas.push(member_config("gone", "nowhere-else"));
+    }
+    let store = RepairableStore::simulated(&MemoryDisk::new(), MemoryLatency::default()).await?;
+    let host = host.to_owned();
+    let _coordinator = Coordinator::builder()
+        .name("other")
+        .open_peer_port(true)
+        .open_client_port(true)
+        .replicas(replicas)
+        .store(Arc::new(store))
+        .network(Arc::new(SimNetwork { host, net_faults }))
+        .clock(Arc::new(SimClock(Arc::default())))
+        .start()
+        .await?;
+    std::future::pending().await
+}
+
 impl Host {
     pub(crate) async fn run(self) -> turmoil::Result {
         let name = NAMES[self.index];
         let store = RepairableStore::simulated(&self.disk, MemoryLatency::default()).await?;
         let network = SimNetwork {
-            host: name.to_owned(),
+            host: NAMES[self.machine].to_owned(),
             net_faults: self.net_faults.clone(),
         };
         let (mut builder, calls) = (

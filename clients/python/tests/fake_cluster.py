@@ -58,6 +58,8 @@ class Fake:
         self.is_leader_slow, self.held_probes = False, 0
         # Whether a forwarded topology stream fails, as it does for a dead leader.
         self.fails_to_forward = False
+        # The cluster id and the node that a new topology stream reports at the address of another node.
+        self.impostors = {}
         self.elect(1, 1)
 
     def elect(self, node, term):
@@ -85,12 +87,14 @@ class Fake:
             self.hurried_watches -= is_hurried
 
     async def report(self, node, context, is_hurried):
-        members = [MemberInfo(client_address=address) for address in self.addresses.values()]
+        members = [MemberInfo(node_id=each, client_address=address) for each, address in self.addresses.items()]
+        cluster_id, node = self.impostors.get(node, (None, node))
         await context.send_initial_metadata([("quorate-connection-id", "7")])
         # The named node serves a forwarded stream.
         node = int(dict(context.invocation_metadata()).get("quorate-forward", node))
         while elected := self.elected:
-            report = Topology(cluster_id=self.cluster_id, node_id=node, leader=self.leader, members=members)
+            report = Topology(node_id=node, leader=self.leader, members=members)
+            report.cluster_id = self.cluster_id if cluster_id is None else cluster_id
             await context.write(report.SerializeToString())
             await elected.wait()
             if self.staggers_forever and not is_hurried:

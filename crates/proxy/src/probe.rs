@@ -160,17 +160,12 @@ impl Prober {
         )
         .await?;
         seeds::adopt_if_chosen(replicas, address, &report).await;
-        replicas.on_report(&report)?;
-        let member = report.members.get(address);
-        // An IP address may now belong to another member, whose own prober will find it.
-        if member.is_some_and(|node| *node != report.node) && !replicas.seeds.contains(address) {
-            return Err(format!("node {} responds at {socket}", report.node));
-        }
+        replicas.on_report(address, &report)?;
         let target = Endpoint {
             address: address.clone(),
             socket,
             node: report.node,
-            is_member_address: member == Some(&report.node),
+            is_member_address: report.members.get(address) == Some(&report.node),
             generation: replicas.generation(),
         };
         Ok(Some(ProbeConnection {
@@ -204,7 +199,7 @@ impl Prober {
             if topology_read_at.elapsed() >= TOPOLOGY_INTERVAL {
                 topology_read_at = Instant::now();
                 if let Ok(report) = timeout(RESPONSE_TIMEOUT, http2.read_report()).await
-                    && let Err(error) = report.and_then(|report| replicas.on_report(&report))
+                    && let Err(error) = report.and_then(|report| replicas.on_report(&target.address, &report))
                 {
                     return error;
                 }

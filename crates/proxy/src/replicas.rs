@@ -243,8 +243,8 @@ impl ReplicaMonitor {
         }
     }
 
-    /// Records the members. Fails if the report is from another cluster.
-    pub(crate) fn on_report(&self, report: &ReplicaReport) -> Result<(), String> {
+    /// Records the members. Fails if the report is from the wrong replica for `address`.
+    pub(crate) fn on_report(&self, address: &str, report: &ReplicaReport) -> Result<(), String> {
         self.check_cluster(report)?;
         let state = &mut *self.state();
         // Prefer the member list of the replica in use, because another may be partitioned and stale.
@@ -256,6 +256,17 @@ impl ReplicaMonitor {
                 .retain(|address, _| report.members.contains_key(address));
         }
         state.known_ips.extend(report.member_ips.iter().cloned());
+        let is_misplaced = report
+            .members
+            .get(address)
+            .is_some_and(|owner| *owner != report.node);
+        // A seed may be the only path to that replica, as through a forwarded port.
+        let is_only_path = self.seeds.iter().any(|seed| seed == address)
+            && (state.probes.iter())
+                .all(|(other, probe)| other == address || probe.target.node != report.node);
+        if is_misplaced && !is_only_path {
+            return Err(format!("node {} responds there", report.node));
+        }
         Ok(())
     }
 

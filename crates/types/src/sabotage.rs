@@ -108,6 +108,7 @@ bugs! {
     CopyAccepted = "copy-accepted":
         "a replica starts Raft without checking whether its data directory is a copy";
     DegradedLeaderStays = "degraded-leader-stays": "replicas do not probe each other, so a slow leader stays";
+    WrongConnectionKept = "wrong-connection-kept": "a replica keeps a connection at which another node responds";
 }
 
 #[cfg(feature = "sabotage")]

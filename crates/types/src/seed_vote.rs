@@ -57,6 +57,12 @@ impl SeedVote {
         self.count();
     }
 
+    /// Whether no cluster is chosen yet, and a seed is still waited for.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.chosen.is_none() && !self.awaited.is_empty()
+    }
+
     /// Never changes once it is set.
     #[must_use]
     pub fn chosen(&self) -> Option<ClusterId> {

@@ -63,6 +63,24 @@ async fn an_address_that_is_reused_between_the_probe_and_the_dial_is_not_used() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_seed_that_led_to_another_member_is_resolved_again() {
+    let (network, names) = (MemoryNetwork::default(), ["a", "b", "c"]);
+    let _ours = network.cluster(&names, 1, MemoryLatency::default()).await;
+    sleep(5 * SECOND).await;
+    network.set_name("b", 1);
+    network.set_name("c", 1);
+    let _proxy = network.proxy(&names).await;
+    network.set_name("b", 2);
+    network.set_name("c", 3);
+    sleep(3 * SECOND).await;
+    let dials = |name| network.inner.dial_count(&format!("{name}:2379"));
+    let settled = names.map(dials);
+    assert!(!settled.contains(&0), "{settled:?}");
+    sleep(10 * SECOND).await;
+    assert_eq!(names.map(dials), settled, "a right connection was dropped");
+}
+
+#[tokio::test(start_paused = true)]
 async fn when_the_seeds_move_to_another_cluster_nothing_carries_over() {
     let network = MemoryNetwork::default();
     let _old = network.cluster(&["old"], 1, MemoryLatency::default()).await;

@@ -320,19 +320,25 @@ class Topology:
                 if other is not replica:
                     other.redialer.hurry.set()
 
+    def _has_other_path(self, node_id: int, replica: Replica) -> bool:
+        """A replica at another member's address is kept only as the sole path to it, as through a forwarded port."""
+        others = (each for each in self._replicas.values() if each is not replica and each.node_id == node_id)
+        return any(each.connection and each.connection.is_reporting for each in others)
+
     def _apply(self, report: cluster_pb2.Topology, connection: Connection, replica: Replica) -> None:
+        """Raises ValueError if the connection leads to the wrong replica."""
         if not report.cluster_id:
-            replica.state = "has not joined a cluster yet"
-            # A load balancer has other replicas, and this one may take long to start.
-            if self._cluster_id and not self.had_direct_path:
-                raise ValueError(replica.state)
-            return
+            raise ValueError("has not joined a cluster yet")
+        owners = [member.node_id for member in report.members if member.client_address == connection.address]
+        # Members that share an address advertise that of a load balancer.
+        is_own_address = not connection.is_detour and len(owners) == 1
+        if is_own_address and report.node_id not in owners and self._has_other_path(report.node_id, replica):
+            raise ValueError(f"node {report.node_id} responds in place of node {owners[0]}")
         self._cluster_id = report.cluster_id
         is_new = not replica.connection
         replica.connection, replica.node_id, replica.state = connection, report.node_id, "responds"
         members = [member.client_address for member in report.members]
-        # Members that share an address advertise that of a load balancer.
-        self.had_direct_path |= not connection.is_detour and members.count(connection.address) == 1
+        self.had_direct_path |= is_own_address
         self._stays_at_seeds |= connection.is_operator_port
         self.follow(report.leader)
         self.hurry.update()

@@ -144,21 +144,24 @@ impl Connection {
             mut reports,
             read_error,
         } = self;
-        topology.on_report(&link, first_report);
+        let mut accepted = topology.on_report(&link, first_report);
         Box::pin(async move {
             loop {
+                if let Err(why) = accepted {
+                    return why;
+                }
                 let report = topology.report_if_overdue_after(REPORT_INTERVAL, reports.message());
                 let report = tokio::select! {
                     biased;
                     report = link.transport.traffic.unless_stalled(REPORT_TIMEOUT, report) => report,
                     () = link.transport.wait_until_retired() => return RETIRED.to_owned(),
                 };
-                match report {
+                accepted = match report {
                     Some(Ok(Some(report))) => topology.on_report(&link, ReplicaReport::from_proto(report)),
                     Some(Ok(None)) => return STOPPING.to_owned(),
                     Some(Err(status)) => return read_error.explain(describe_status(&status)),
                     None => return format!("sent nothing for {REPORT_TIMEOUT:?}"),
-                }
+                };
             }
         })
     }

@@ -1,6 +1,6 @@
 //! Keeps a connection to one address.
 //!
-//! A connection that breaks or falls silent is replaced by a new channel, so that requests never queue behind
+//! A connection that breaks, falls silent or leads to the wrong replica is replaced by a new channel, so that requests never queue behind
 //! a reconnection attempt. The host name is resolved each time. One late attempt continues beside the newer
 //! ones, because its path may only be slow.
 
@@ -68,8 +68,7 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         };
         let (mut lifetime, has_failed) = (Duration::ZERO, connected.is_err());
         let why = match connected {
-            // The balancer has other replicas, and this one may take long to start.
-            Ok(connection) if connection.first_report.cluster.is_none() && topology.is_behind_balancer() => {
+            Ok(connection) if connection.first_report.cluster.is_none() => {
                 "has not joined a cluster yet".to_owned()
             }
             Ok(connection) => {

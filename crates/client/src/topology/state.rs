@@ -218,7 +218,9 @@ impl Topology {
             .collect()
     }
 
-    pub(super) fn on_report(&self, link: &Link, report: ReplicaReport) {
+    /// Fails, with the reason, if the connection leads to the wrong replica and must end.
+    pub(super) fn on_report(&self, link: &Link, report: ReplicaReport) -> Result<(), String> {
+        let mut rejection = None;
         self.change(|state| {
             if state.tracker.cluster_id().is_none() && report.cluster.is_some() {
                 let early = (link.clone(), report.clone());
@@ -226,7 +228,9 @@ impl Topology {
                 self.early_report.notify_one();
             }
             state.apply_report(link, report);
+            rejection = state.tracker.rejection(&link.address);
         });
+        rejection.map_or(Ok(()), Err)
     }
 
     /// Ends the wait for silent seeds in time. Never returns.

@@ -4,6 +4,7 @@
 //! - That leader is suspect once its connection breaks or it denies that it leads, and is then not used.
 //!   Only its own report or a higher rank ends the suspicion, as other replicas' reports may be outdated.
 //! - Only the cluster that the [`SeedVote`] has chosen is accepted, and none once that choice is overruled.
+//! - A connection that leads to the wrong replica is given up, so that its host name is resolved again.
 //! - Seeds are dialled until the members' own addresses respond, and again when no such address responds.
 //!   All are dialled until the vote is final.
 
@@ -59,7 +60,7 @@ impl LeaderTracker {
         }
     }
 
-    /// Applies a report received at `address`. Returns false if the sender is not in this client's cluster.
+    /// Applies a report received at `address`. Returns false if the sender must not be used there.
     pub(super) fn on_report(&mut self, address: &str, report: ReplicaReport) -> bool {
         if self.vote.record(address, report.cluster) {
             tracing::warn!(
@@ -80,6 +81,7 @@ impl LeaderTracker {
                 format!("belongs to cluster {ours}, but most seeds lead to {majority}; create a new client")
             }),
         };
+        let last_error = last_error.or_else(|| self.why_misplaced(address, &report));
         if last_error.is_some() {
             self.mark_unresponsive(address, last_error);
             return false;
@@ -97,6 +99,28 @@ impl LeaderTracker {
             .filter(|member| member.client_address == address);
         self.had_direct_path |= owners.count() == 1;
         true
+    }
+
+    /// Why the connection at `address` must end after its report. One that waits for the seeds' vote stays.
+    pub(super) fn rejection(&self, address: &str) -> Option<String> {
+        let why = self.states.get(address)?.last_error.clone();
+        why.filter(|_| !self.vote.is_waiting())
+    }
+
+    /// A replica at another member's address is kept only as the sole path to it, as through a forwarded port.
+    fn why_misplaced(&self, address: &str, report: &ReplicaReport) -> Option<String> {
+        let owners = report
+            .members
+            .iter()
+            .filter(|member| member.client_address == address);
+        let [owner] = Vec::from_iter(owners)[..] else {
+            return None;
+        };
+        let has_other_path = self.states.iter().any(|(other, state)| {
+            other != address && state.responder == Some(report.node) && self.preferred.as_ref() != Some(other)
+        });
+        (owner.node_id != report.node.0 && has_other_path)
+            .then(|| format!("node {} responds in place of node {}", report.node, owner.node_id))
     }
 
     /// Learns the leader from the report of a connection that is not in use.

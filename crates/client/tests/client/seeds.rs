@@ -95,9 +95,15 @@ async fn a_port_that_accepts_and_never_responds_times_out_and_is_dialled_again()
 }
 
 async fn serve_other_cluster(cluster: &Cluster) {
-    let listener = cluster.network.listen("other:1").await.expect("listening");
+    serve_other_replica(cluster, "other:1", vec![8; 16]).await;
+}
+
+async fn serve_other_replica(cluster: &Cluster, address: &str, cluster_id: Vec<u8>) {
+    let listener = cluster.network.listen(address).await.expect("listening");
     let server = tonic::transport::Server::builder()
-        .add_service(v1::cluster_server::ClusterServer::new(OtherClusterReplica))
+        .add_service(v1::cluster_server::ClusterServer::new(OtherClusterReplica {
+            cluster_id,
+        }))
         .serve_with_incoming(quorate_host::incoming(listener));
     tokio::spawn(server);
 }
@@ -135,7 +141,42 @@ async fn seeds_without_a_majority_for_one_cluster_are_named_in_the_error() {
     }
 }
 
-struct OtherClusterReplica;
+#[tokio::test(start_paused = true)]
+async fn a_name_that_led_to_the_wrong_replica_is_resolved_again() {
+    for (wrong, is_only_seed) in [("other", false), ("empty", false), ("empty", true), ("q3", false)] {
+        let cluster = Cluster::of_three().await;
+        serve_other_replica(&cluster, "other:2379", vec![8; 16]).await;
+        serve_other_replica(&cluster, "empty:2379", Vec::new()).await;
+        let set_name = |ips| cluster.network.settings().dns.insert("q2".to_owned(), ips);
+        let stale = cluster.network.settings().dns[wrong].clone();
+        let right = set_name(stale).expect("q2 has an address");
+        let client = cluster.client_with_seeds(if is_only_seed { &[2] } else { &[1, 2, 3] });
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        set_name(right);
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(cluster.network.dial_count(&address(2)), 1, "{wrong}");
+        client.ids().allocate(1).await.expect("allocated");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_path_to_a_replica_is_kept_although_another_member_advertises_it() {
+    let cluster = Cluster::of_three().await;
+    {
+        let dns = &mut cluster.network.settings().dns;
+        let forwarded = dns.remove("q1").expect("q1 has an address");
+        dns.insert("q2".to_owned(), forwarded);
+    }
+    let client = cluster.client_with_seeds(&[2]);
+    client.ids().allocate(1).await.expect("allocated");
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(cluster.network.dial_count(&address(2)), 1);
+}
+
+/// A replica of another cluster, or of none if the id is empty.
+struct OtherClusterReplica {
+    cluster_id: Vec<u8>,
+}
 
 #[tonic::async_trait]
 impl v1::cluster_server::Cluster for OtherClusterReplica {
@@ -147,12 +188,16 @@ impl v1::cluster_server::Cluster for OtherClusterReplica {
     ) -> Result<tonic::Response<Self::WatchTopologyStream>, tonic::Status> {
         use futures_util::{StreamExt, stream};
         let topology = v1::Topology {
-            cluster_id: vec![8; 16],
+            cluster_id: self.cluster_id.clone(),
             node_id: 1,
             term: 99,
             ..Default::default()
         };
-        let reports = stream::iter([Ok(topology)]).chain(stream::pending());
+        let repeated = stream::repeat(topology.clone()).then(async |topology| {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            topology
+        });
+        let reports = stream::iter([topology]).chain(repeated).map(Ok);
         Ok(tonic::Response::new(reports.boxed()))
     }
 

@@ -23,6 +23,7 @@ use super::peer_server::report::ConsoleReporter;
 use super::peer_server::service::PeerService;
 use super::peer_server::startup_checks::StartupChecks;
 use super::start::StartupTask;
+use super::unready_log::log_while_unready;
 use crate::base::config::{Listeners, NetworkAndClock, ReplicaConfig};
 use crate::base::expiry::{EXPIRY_BATCHES_MAX, ExpiryReports};
 use crate::base::fault::{Fault, Faults};
@@ -148,6 +149,11 @@ impl Replica {
             .stop_token()
             .run_until_cancelled_owned(inner.pulse.clone().beat());
         inner.background_tasks.spawn(async { _ = beating.await });
+        let logging = inner
+            .background_tasks
+            .stop_token()
+            .run_until_cancelled_owned(log_while_unready(Arc::downgrade(&inner)));
+        inner.background_tasks.spawn(async { _ = logging.await });
         let start = StartupTask {
             inner: Arc::clone(&inner),
             host,

@@ -23,4 +23,5 @@ pub(crate) mod status;
 mod term_writes;
 mod traffic;
 mod unequal_settings;
+mod unready_log;
 mod working_leader;

@@ -174,7 +174,8 @@ impl Replica {
         status.warnings.extend(self.rejected_put_warnings());
         status.warnings.extend(self.memory_warnings());
         status.warnings.extend(self.certificate_warnings());
-        add_warnings(&mut status);
+        add_timing_warnings(&mut status);
+        status.warnings.extend(self.unreachable_members());
         status.warnings.extend(inner.damage.borrow().warnings());
         status
             .warnings
@@ -208,6 +209,21 @@ impl Replica {
     /// Adds the warnings of the embedding program to the status. Only the first call counts.
     pub fn set_program_warnings(&self, warnings: Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>) {
         let _ = self.inner().program_warnings.set(warnings);
+    }
+
+    /// One line for each member without a liveness link, with the reason.
+    pub(super) fn unreachable_members(&self) -> Vec<String> {
+        let Ok(components) = self.components() else {
+            return Vec::new();
+        };
+        let members = components.consensus.latest_members().members.into_iter();
+        members
+            .filter(|(member, _)| member.node != components.identity.node)
+            .filter_map(|(Member { name, node, .. }, _)| {
+                let why = self.inner().peer_table.why_unreachable(node)?;
+                Some(format!("{name} (node {node}) cannot be reached: {why}"))
+            })
+            .collect()
     }
 
     /// `helm test` and the web console recognize these warnings by their first words.
@@ -421,7 +437,7 @@ fn fill_from_components(status: &mut Status, components: &Components, peer_table
         .collect();
 }
 
-fn add_warnings(status: &mut Status) {
+fn add_timing_warnings(status: &mut Status) {
     let slowest = status
         .peers
         .iter()
@@ -455,13 +471,6 @@ fn add_warnings(status: &mut Status) {
             status.profile,
             status.timing.election_min.as_millis()
         ));
-    }
-    for peer in status.peers.iter().filter(|peer| !peer.linked) {
-        let named = match status.members.iter().find(|(member, _)| member.node == peer.node) {
-            Some((member, _)) => format!("{} (node {})", member.name, peer.node),
-            None => format!("node {}", peer.node),
-        };
-        status.warnings.push(format!("{named} cannot be reached"));
     }
 }
 

@@ -41,6 +41,42 @@ fn all_pods_are_replaced_while_their_names_stay_stale() {
 }
 
 #[test]
+fn pods_that_swap_their_addresses_say_who_responds_and_recover_with_dns() {
+    run(async {
+        let mut pods = Pods::default();
+        pods.bootstrap(3).await;
+        for ordinal in 0..3 {
+            pods.stop(ordinal).await;
+        }
+        // Without source addresses, only DNS can lead to a peer.
+        pods.has_static_members = true;
+        let old = pods.ips.clone();
+        for ordinal in 0..3 {
+            pods.ips.insert(ordinal, old[&((ordinal + 1) % 3)]);
+        }
+        pods.net().nat_source = Some([10, 0, 0, 200].into());
+        for ordinal in 0..3 {
+            pods.start(ordinal).await;
+        }
+        sleep(3 * READY_WITHIN).await;
+        let (_, node) = pods.replica(0).identity().unwrap();
+        let want = format!("cannot be reached: {}:2382: node {node} responds there", old[&1]);
+        let is_explained = |text: &String| text.starts_with("q-1") && text.contains(&want);
+        let warnings = pods.replica(2).status().warnings;
+        assert!(warnings.iter().any(is_explained), "{warnings:?}");
+
+        pods.refresh_dns();
+        let took = pods.wait_ready(&[0, 1, 2]).await;
+        assert!(took < READY_WITHIN, "{took:?}");
+        let warnings = pods.replica(2).status().warnings;
+        assert!(
+            !warnings.iter().any(|text| text.contains("reached")),
+            "{warnings:?}"
+        );
+    });
+}
+
+#[test]
 fn a_pod_that_lost_its_volume_rejoins_while_its_name_is_stale() {
     run(async {
         let mut pods = Pods::default();

@@ -269,7 +269,7 @@ fn add_self_reported(warnings: &mut Warnings, collected: &ClusterReports) {
     for (replica, report) in reports(collected) {
         // Skip the warnings that `warn_unreachable`, `check_data` and `check_ready` already produce.
         let is_new = |text: &&String| {
-            !text.ends_with("cannot be reached")
+            !text.contains(" cannot be reached")
                 && !text.starts_with("puts are rejected, because")
                 && Some(*text) != report.not_ready_because.as_ref()
         };

@@ -8,12 +8,12 @@ use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::delays::{REFUSED_WITHIN, SAMPLE_INTERVAL};
 use super::table::HealthTable;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::transport::call_stream::CallStream;
+use crate::consensus::transport::channel::PeerChannel;
 use crate::consensus::transport::peers::{Peer, Peers};
 use crate::consensus::transport::wire;
 use crate::consensus::transport::wire::peer_client::PeerClient;
@@ -82,7 +82,7 @@ impl Prober {
     async fn probe(
         &self,
         stream: &mut ProbeStream,
-        connection: fn(&Peer) -> PeerClient<Channel>,
+        connection: fn(&Peer) -> PeerClient<PeerChannel>,
         padding: &'static [u8],
     ) -> Result<(), Status> {
         let peer = self.peer().ok_or_else(|| Status::not_found("not a member"))?;

@@ -91,10 +91,10 @@ impl LivenessLink {
                 (pause, dial_timeout) = (PAUSE_MIN, self.first_dial_timeout());
                 continue;
             }
-            self.peer_table.record_failed_dial(self.peer.node);
             self.failures.dedup();
-            self.outage_log
-                .record_failure(&self.peer, &self.failures.join("; "));
+            let why = self.failures.join(", ");
+            self.outage_log.record_failure(&self.peer, &why);
+            self.peer_table.record_failed_dial(self.peer.node, why);
             sleep(pause.mul_f64(0.5 + entropy::random_fraction())).await;
             pause = (pause * 2).min(PAUSE_MAX);
             dial_timeout = (dial_timeout * 2).min(DIAL_TIMEOUT);
@@ -195,8 +195,13 @@ impl LivenessLink {
             }
         };
         if !self.is_peer(&remote) {
-            self.failures
-                .push(format!("{address}: another replica responded"));
+            self.failures.push(match remote.cluster == self.me.cluster {
+                true => format!("{address}: node {} responds there", remote.node),
+                false => format!(
+                    "{address}: a replica of cluster {} responds there",
+                    remote.cluster
+                ),
+            });
             let other_replica = Some((remote.cluster, remote.node));
             if std::mem::replace(&mut self.other_replica, other_replica) != other_replica {
                 tracing::warn!(
@@ -238,7 +243,7 @@ impl LivenessLink {
         // Mark the address as verified first, because recording the hello opens the gRPC connections.
         let _verified = self.peer_table.peer_ips.mark_verified(&self.peer, address);
         self.peer_table
-            .set_feature_level_max(self.peer.node, remote.feature_level_max);
+            .record_handshake(self.peer.node, remote.feature_level_max);
         self.record(LinkEvent::Hello(remote.boot, address));
         let ended = self.probe_until_closed(stream).await;
         tracing::debug!(peer = %self.peer, %address, %ended, "liveness link ended");

@@ -55,6 +55,8 @@ struct Peer {
     last_response: Option<(BootId, Instant)>,
     feature_level_max: Option<u32>,
     totals: LinkTotals,
+    /// Why the last round of dials has failed, until a link is up.
+    dial_failure: Option<String>,
 }
 
 /// What the link to one peer has measured since this replica started.
@@ -141,8 +143,23 @@ impl PeerTable {
         fastest.copied().unwrap_or_default()
     }
 
-    pub(crate) fn record_failed_dial(&self, peer: NodeId) {
-        self.state().peers.entry(peer).or_default().totals.failed_dials += 1;
+    pub(crate) fn record_failed_dial(&self, peer: NodeId, why: String) {
+        let mut state = self.state();
+        let peer = state.peers.entry(peer).or_default();
+        peer.totals.failed_dials += 1;
+        peer.dial_failure = Some(why);
+    }
+
+    /// Why the link to `peer` is down. `None` if it is up.
+    pub(crate) fn why_unreachable(&self, peer: NodeId) -> Option<String> {
+        let mut state = self.state();
+        let peer = state.peers.entry(peer).or_default();
+        let why = || {
+            peer.dial_failure
+                .clone()
+                .unwrap_or_else(|| "no response yet".to_owned())
+        };
+        peer.evidence.connected_boot().is_none().then(why)
     }
 
     pub(crate) fn totals(&self, peer: NodeId) -> LinkTotals {
@@ -178,8 +195,11 @@ impl PeerTable {
         self.fast_peer.subscribe()
     }
 
-    pub(crate) fn set_feature_level_max(&self, peer: NodeId, level_max: u32) {
-        self.state().peers.entry(peer).or_default().feature_level_max = Some(level_max);
+    pub(crate) fn record_handshake(&self, peer: NodeId, feature_level_max: u32) {
+        let mut state = self.state();
+        let peer = state.peers.entry(peer).or_default();
+        peer.feature_level_max = Some(feature_level_max);
+        peer.dial_failure = None;
     }
 
     /// Records that process `boot` has a connection open to this replica, until the guard is dropped.

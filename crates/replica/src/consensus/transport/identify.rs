@@ -8,9 +8,9 @@ use std::time::Duration;
 use quorate_host::Network;
 use quorate_types::{BootId, ClusterId, Incarnation, Index, Member, MemberName, NodeId};
 use tokio::time::timeout;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::channel::PeerChannel;
 use super::wire::peer_client::PeerClient;
 use super::{convert, peers, wire};
 
@@ -84,7 +84,7 @@ pub(crate) async fn identify_peer(
 /// several peers might never be open in the same round.
 pub(crate) struct PeerPoller<'a> {
     network: &'a Arc<dyn Network>,
-    clients: BTreeMap<String, PeerClient<Channel>>,
+    clients: BTreeMap<String, PeerClient<PeerChannel>>,
 }
 
 impl<'a> PeerPoller<'a> {
@@ -109,7 +109,7 @@ impl<'a> PeerPoller<'a> {
 }
 
 async fn identify(
-    client: &mut PeerClient<Channel>,
+    client: &mut PeerClient<PeerChannel>,
     name: &MemberName,
     address: &str,
 ) -> Result<PeerIdentity, String> {

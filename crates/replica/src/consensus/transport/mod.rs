@@ -5,6 +5,7 @@
 
 pub(crate) mod call_stream;
 pub(crate) mod caller;
+pub(crate) mod channel;
 pub(crate) mod client;
 mod commit_delay;
 pub(crate) mod convert;

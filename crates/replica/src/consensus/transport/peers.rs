@@ -3,7 +3,7 @@
 //! There are three connections to each peer, so that neither a large transfer nor many clients can delay a
 //! heartbeat: one for heartbeats, votes and other small calls, one for log entries and snapshots, and one for
 //! forwarded requests. A fourth carries status reports for the web console. Each is dialled at first use and
-//! again after each loss. A stream or a vote request lives until either side ends it or HTTP/2 pings find the
+//! again after each loss, or when [the wrong process responds](super::channel). A stream or a vote request lives until either side ends it or HTTP/2 pings find the
 //! peer gone.
 
 use std::collections::BTreeMap;
@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
-use quorate_host::{Network, channel_endpoint, connect_lazy};
+use quorate_host::{Network, channel_endpoint};
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use quorate_types::{Member, NodeId};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
-use tonic::transport::Channel;
 
 use super::caller::{Caller, write_start_mark, write_stored_index};
+use super::channel::PeerChannel;
 use super::moves::Moves;
 use super::stored_indexes::StoredIndexes;
 use super::wire;
@@ -45,16 +45,15 @@ pub(crate) struct Peers {
     pub(crate) catch_ups: Arc<CatchUps>,
 }
 
-#[derive(Debug)]
 pub(crate) struct Peer {
     pub(super) member: Member,
     metadata: MetadataMap,
     stored_indexes: Arc<StoredIndexes>,
     start_mark: watch::Receiver<Option<wire::LogMark>>,
-    priority: WireClient<Channel>,
-    bulk: WireClient<Channel>,
-    forwarding: WireClient<Channel>,
-    reports: WireClient<Channel>,
+    priority: WireClient<PeerChannel>,
+    bulk: WireClient<PeerChannel>,
+    forwarding: WireClient<PeerChannel>,
+    reports: WireClient<PeerChannel>,
     /// The end of the peer's log, as reported with its last granted vote.
     voter_log: Mutex<Option<VoterLog>>,
     /// The latest term in which this replica has requested the peer's vote.
@@ -142,9 +141,9 @@ impl Peers {
 pub(crate) fn dial(
     address: &str,
     network: &Arc<dyn Network>,
-) -> Result<WireClient<Channel>, tonic::transport::Error> {
+) -> Result<WireClient<PeerChannel>, tonic::transport::Error> {
     let endpoint = channel_endpoint(address, CONNECT_TIMEOUT)?;
-    Ok(WireClient::new(connect_lazy(&endpoint, Arc::clone(network)))
+    Ok(WireClient::new(PeerChannel::new(endpoint, Arc::clone(network)))
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
 }
@@ -211,19 +210,19 @@ impl Peer {
         request
     }
 
-    pub(crate) fn priority_client(&self) -> WireClient<Channel> {
+    pub(crate) fn priority_client(&self) -> WireClient<PeerChannel> {
         self.priority.clone()
     }
 
-    pub(crate) fn bulk_client(&self) -> WireClient<Channel> {
+    pub(crate) fn bulk_client(&self) -> WireClient<PeerChannel> {
         self.bulk.clone()
     }
 
-    pub(crate) fn forwarding_client(&self) -> WireClient<Channel> {
+    pub(crate) fn forwarding_client(&self) -> WireClient<PeerChannel> {
         self.forwarding.clone()
     }
 
-    pub(crate) fn report_client(&self) -> WireClient<Channel> {
+    pub(crate) fn report_client(&self) -> WireClient<PeerChannel> {
         self.reports.clone()
     }
 }

@@ -52,7 +52,11 @@ impl PeerService {
     /// Checks the caller's identity, and that neither side runs on a copy of a member's data directory.
     fn admit<T>(&self, request: &Request<T>) -> Result<(&Consensus, Caller), Status> {
         self.bootstrap.record_early_call(request.metadata());
-        let components = self.components()?;
+        let components = self.components().or_else(|starting| {
+            // A caller waits for a replica that is starting, so it must learn if this is the wrong one.
+            self.checks.admit(request.metadata())?;
+            Err(starting)
+        })?;
         let caller = Caller::read(request.metadata())?;
         check_caller(components, caller)?;
         components

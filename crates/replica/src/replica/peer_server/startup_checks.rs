@@ -30,7 +30,7 @@ pub(crate) struct StartupChecks {
 
 impl StartupChecks {
     /// Checks that the call is for the member that the data directory belongs to.
-    fn admit(&self, metadata: &MetadataMap) -> Result<(Caller, Identity), Status> {
+    pub(super) fn admit(&self, metadata: &MetadataMap) -> Result<(Caller, Identity), Status> {
         let caller = Caller::read(metadata)?;
         match self.store.facts().identity {
             Some(own) if (own.cluster, own.node) == (caller.cluster, caller.to) => Ok((caller, own)),
