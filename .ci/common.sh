@@ -97,7 +97,7 @@ python_packages() (
 
 # The linters, and the libraries of tests/api/interfaces.
 install_python_lint() {
-    python_packages python-lint ruff==0.17.8 mypy==2.5.0 griffe==2.5.0 protobuf==7.37.1 types-protobuf==7.37.0.20261227
+    python_packages python-lint ruff==0.17.9 mypy==2.5.0 griffe==2.5.0 protobuf==7.37.1 types-protobuf==7.37.0.20261227
 }
 
 vector_db_libraries() {
