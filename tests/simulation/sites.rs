@@ -59,7 +59,7 @@ pub(crate) fn run(seed: u64) -> Report {
         value_bytes: &[10],
         profile: Profile::Region,
         priorities: [(); 5].map(|()| rng.random_range(-priority_max..=priority_max)),
-        calls_commands: false,
+        ..Setup::default()
     };
     let episodes = [
         seed as usize % EPISODES.len(),

@@ -68,6 +68,7 @@ fn pods_that_swap_their_addresses_say_who_responds_and_recover_with_dns() {
         pods.refresh_dns();
         let took = pods.wait_ready(&[0, 1, 2]).await;
         assert!(took < READY_WITHIN, "{took:?}");
+        sleep(READY_WITHIN).await;
         let warnings = pods.replica(2).status().warnings;
         assert!(
             !warnings.iter().any(|text| text.contains("reached")),
