@@ -35,7 +35,7 @@ async fn backup_from_each_release_restores_completely() {
         record_backup(&version).await;
     }
     for version in [
-        "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0",
+        "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0",
     ] {
         check_backup_of_version(version).await;
     }

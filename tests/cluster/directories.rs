@@ -6,7 +6,8 @@
 //!
 //! To record an archive for a new release or format, run
 //! `RECORD_DIRECTORIES=NAME cargo test -p quorate-tests --test cluster directories`. If
-//! `QUORATE_RELEASED_BINARY` is set, that binary writes it.
+//! `QUORATE_RELEASED_BINARY` is set, that binary writes it. If the name ends with `-killed`, the replicas crash,
+//! so that their logs end with padding.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -28,7 +29,7 @@ use tokio::time::timeout;
 
 use crate::support::{
     LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, channel, content_digest, create_collection, create_index,
-    status, terminate, test_dir, wait_for_level,
+    kill, status, terminate, test_dir, wait_for_level,
 };
 use crate::{pool_and_table, pool_state};
 
@@ -151,7 +152,10 @@ async fn record_archive(name: &str) {
     let digest = content_digest(&client, &cluster.processes()[0]).await;
     client.close().await;
     for process in cluster.processes() {
-        terminate(process).await;
+        match name.ends_with("-killed") {
+            true => kill(process).await,
+            false => terminate(process).await,
+        }
         fs::remove_file(process.log_path()).unwrap();
     }
     fs::write(path.join(DIGEST_FILE), digest).unwrap();
