@@ -60,9 +60,10 @@ async def in_a_group(work):
 
 def saves(work, place=directly, is_cancelled_before=False):
     """Whether a clean-up that takes many intervals has finished."""
-    saved = []
+    saved, started = [], asyncio.Event()
 
     async def handle():
+        started.set()
         try:
             await work()
         finally:
@@ -70,11 +71,14 @@ def saves(work, place=directly, is_cancelled_before=False):
             helper.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await helper
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(asyncio.Future(), 3 * REPEAT)
             await asyncio.sleep(10 * REPEAT)
             saved.append(True)
 
     async def test():
         own = CancellableTask(lambda: place(handle()))
+        await started.wait()
         await asyncio.sleep(REPEAT)
         if is_cancelled_before:
             own.task.cancel()
@@ -92,6 +96,36 @@ def saves(work, place=directly, is_cancelled_before=False):
 @pytest.mark.parametrize("work", [idles, swallows, keeps_a_timeout])
 def test_a_handler_stops_although_it_drops_cancellations(work):
     assert saves(work)
+
+
+@pytest.mark.parametrize("turns", range(6))
+@pytest.mark.parametrize("has_clean_up", [False, True])
+def test_a_handlers_own_timeout_does_not_hide_a_cancellation(turns, has_clean_up):
+    rounds = []
+
+    async def handle():
+        while True:
+            rounds.append("began")
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(0):
+                    try:
+                        await asyncio.Future()
+                    finally:
+                        if has_clean_up:
+                            await asyncio.sleep(0)
+
+    async def test():
+        own = CancellableTask(handle)
+        # Each number of turns meets the timeout in another phase.
+        for _ in range(3 + turns):
+            await asyncio.sleep(0)
+        rounds.clear()
+        own.cancel(3600)
+        while not own.task.done() and len(rounds) < 10:
+            await asyncio.sleep(0)
+        assert own.task.cancelled() and len(rounds) <= 1
+
+    asyncio.run(test())
 
 
 @pytest.mark.parametrize("is_cancelled_before", [False, True])

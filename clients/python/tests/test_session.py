@@ -8,6 +8,7 @@ from quorate.v1.assignment_pb2 import WORK_KIND_DATA_CHANNEL, Assignment, Assign
 from quorate.v1.session_pb2 import WORKER_KIND_DATA_NODE, WORKER_KIND_QUERY_NODE, AttachResponse, Worker
 
 from quorate_worker import Coordinator, Session
+from quorate_worker.assignments import AssignmentTable
 
 TTL = 3
 
@@ -48,6 +49,16 @@ def test_a_data_node_stops_without_renewals_and_starts_again_in_the_same_session
             await asyncio.wait([running])
         for server in fake.servers.values():
             await server.stop(None)
+
+    asyncio.run(run())
+
+
+def test_an_assignment_that_fails_at_once_is_reported():
+    async def run():
+        table = AssignmentTable({}, session_id=1, epoch=1)
+        table.apply(Assignments(assignments=[Assignment(work=Work(kind=WORK_KIND_DATA_CHANNEL))]))
+        await asyncio.wait_for(table.has_reports.wait(), 60)
+        assert "does not take this kind" in table.next_report().reports[0].failed
 
     asyncio.run(run())
 

@@ -25,7 +25,9 @@ class Worker:
 
     async def receive(self, *assignments, **update):
         self.table.apply(pb.Assignments(assignments=assignments, **update))
-        await asyncio.sleep(0)
+        # A handler starts in its task's second turn.
+        for _ in range(2):
+            await asyncio.sleep(0)
 
     def reports(self):
         batch = self.table.next_report()

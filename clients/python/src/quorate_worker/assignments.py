@@ -176,6 +176,8 @@ class AssignmentTable:
             self._jobs[key] = job, asyncio.create_task(self._run(job))
 
     async def _run(self, job: Job) -> None:
+        # An eager task would start the handler before the table has its job.
+        await asyncio.sleep(0)
         key = key_of(job.work)
         if key in self._stopping:
             await asyncio.wait(self._stopping[key])

@@ -3,7 +3,8 @@
 One `Task.cancel` is too few: the handler, or a library that it calls, can swallow a cancellation. Two are
 too many: the second interrupts a `finally`, and a program that exits has usually sent the first. So the task is cancelled
 only while no cancellation is in progress. One is in progress from its request until the handler has let go of the
-`CancelledError`, which a `finally` or `except` block holds on to.
+`CancelledError`, which a `finally` or `except` block holds on to. That request may be the handler's own, as from
+`asyncio.timeout`, which withdraws it afterwards. The task is cancelled as soon as that happens.
 
 A cancellation that a child task swallows looks like that child's clean-up, so it is not repeated. The handler is then stuck.
 """
@@ -37,6 +38,8 @@ class CancellableTask:
         self._steps: Generator[Any] | None = None
         # The task's count of cancellation requests when it last ran.
         self._requests_seen = 0
+        # That count when a cancellation was held back, or else 0.
+        self._held_back_at = 0
         self._interval = math.inf
         self._timer: asyncio.TimerHandle | None = None
         self.task = asyncio.create_task(self._run())
@@ -53,6 +56,7 @@ class CancellableTask:
     def _cancel_unless_in_progress(self) -> None:
         requests = self.task.cancelling()
         is_in_progress = requests > self._requests_seen or (requests > 0 and holds_cancelled_error(self._steps))
+        self._held_back_at = requests if is_in_progress else 0
         if not is_in_progress:
             self.task.cancel()
 
@@ -69,6 +73,8 @@ class CancellableTask:
         self._start_timer()
 
     async def _run(self) -> None:
+        # An eager task would start the work within `create_task`, before its creator has stored it.
+        await asyncio.sleep(0)
         await self
 
     def __await__(self) -> Generator[Any]:
@@ -82,6 +88,8 @@ class CancellableTask:
                 return
             error = None
             self._requests_seen = self.task.cancelling()
+            if self._requests_seen < self._held_back_at:
+                self._cancel_unless_in_progress()
             try:
                 yield awaited
             except BaseException as thrown:  # noqa: BLE001 - The next step raises it in the handler.
