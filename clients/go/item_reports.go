@@ -16,8 +16,8 @@ const (
 var ErrReportTooLarge = errors.New("the report is too large")
 
 // Report tells the leader's program something about the item, such as a position. It does not wait, writes nothing to the
-// log, and may be called at any rate: the worker sends only the newest report, and sends it again to a new leader. A report
-// is dropped once the handler has stopped. It fails with [ErrReportTooLarge] beyond 256 bytes.
+// log, and may be called at any rate: the worker sends only the newest report, and sends it again to a new leader. The last
+// one is sent when the handler has returned. It fails with [ErrReportTooLarge] beyond 256 bytes.
 func (i Item) Report(data []byte) error {
 	if len(data) > reportBytesMax {
 		return fmt.Errorf("%w: %d bytes for the item %q, but the limit is %d", ErrReportTooLarge, len(data), i.Key, reportBytesMax)

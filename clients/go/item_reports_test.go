@@ -82,6 +82,30 @@ func TestEachPermitBringsOneBatchAndANewStreamGetsTheReportsAgain(t *testing.T) 
 	equal(t, contents(s.receive().ItemReports), "reporter=last")
 }
 
+func TestTheLastReportGoesWithAStopAndPrecedesAClose(t *testing.T) {
+	s := newScripted(t, Worker{TTL: time.Hour})
+	start := func(token uint64, report []byte) {
+		s.send(&wire.JoinPoolResponse{Order: &wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: "reporter", Token: token}})
+		s.expect(wire.RunReport_STATE_READY, "reporter")
+		equal(t, (<-s.reporter).Report(report), nil)
+	}
+	start(0, nil)
+	s.order(wire.RunOrder_ACTION_STOP, "reporter")
+	stopped := s.receive().Report
+	equal(t, stopped.State, wire.RunReport_STATE_STOPPED)
+	equal(t, stopped.ItemReport != nil && len(stopped.ItemReport) == 0, true)
+
+	for token := range uint64(100) {
+		start(1+token, []byte("x"))
+	}
+	s.leave()
+	var last []byte
+	for request := s.receive(); request.Close == nil; request = s.receive() {
+		last = append(last, request.Report.GetItemReport()...)
+	}
+	equal(t, string(last), strings.Repeat("x", 100))
+}
+
 func TestABatchHasTheReportsThatHaveBeenDueTheLongest(t *testing.T) {
 	var keys []string
 	for key := range 1025 {

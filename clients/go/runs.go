@@ -65,14 +65,15 @@ type runID struct {
 // A run is the work on one item under one token. The table's lock guards it.
 type run struct {
 	runID
-	table     *runTable
-	ctx       context.Context
-	cancel    context.CancelFunc
-	state     wire.RunReport_State
-	failure   string
-	loadingAt time.Time
-	queued    bool
-	ended     chan struct{}
+	table      *runTable
+	ctx        context.Context
+	cancel     context.CancelFunc
+	state      wire.RunReport_State
+	failure    string
+	lastReport []byte
+	loadingAt  time.Time
+	queued     bool
+	ended      chan struct{}
 
 	// The handler's newest report, which is never changed in place, and the run's place in the table's list due.
 	itemReport   *wire.ItemReport
@@ -236,6 +237,7 @@ func (t *runTable) execute(item Item) {
 		defer t.mu.Unlock()
 		// A report that cannot be encoded would break every stream of the session.
 		r.failure = strings.ToValidUTF8(failure[:min(len(failure), errorBytesMax)], "?")
+		r.lastReport = r.itemReport.GetData()
 		r.set(state)
 		t.dropItemReport(r)
 		t.running--
@@ -304,7 +306,7 @@ func (t *runTable) nextReport() *wire.RunReport {
 		if t.runs[r.runID] != r {
 			continue
 		}
-		report := &wire.RunReport{State: r.state, Key: r.key, Token: r.token, Error: r.failure}
+		report := &wire.RunReport{State: r.state, Key: r.key, Token: r.token, Error: r.failure, ItemReport: r.lastReport}
 		// Progress is reported once, so that a new stream does not hide a hung run.
 		if r.state == wire.RunReport_STATE_LOADING {
 			r.state = wire.RunReport_STATE_STARTED

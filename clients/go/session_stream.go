@@ -204,6 +204,12 @@ func (s *sessionStream) send(ctx context.Context, stream grpc.ClientStream, due 
 		case <-drain:
 			request.Drain, drain = &wire.Empty{}, nil
 		case <-s.close:
+			// A close releases every run, so only the handlers' last reports must precede it.
+			for report := s.runs.nextReport(); report != nil; report = s.runs.nextReport() {
+				if report.ItemReport != nil && stream.SendMsg(&wire.JoinPoolRequest{Report: report}) != nil {
+					return
+				}
+			}
 			request.Close = &wire.Empty{}
 		case <-s.runs.changed:
 			if request.Report = s.runs.nextReport(); request.Report == nil {

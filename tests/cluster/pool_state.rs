@@ -95,7 +95,7 @@ async fn start_worker(cluster: &TestCluster, pool: &str, name: &str, ttl_ms: u64
                 state: state.into(),
                 key: order.key,
                 token: order.token,
-                error: String::new(),
+                ..Default::default()
             }));
         }
     })

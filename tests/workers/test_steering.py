@@ -1,8 +1,11 @@
-"""Reports and values. The handler of the payload `echo` reports each value once."""
+"""Reports and values. The handler of the payload `echo` reports each value once, and `last` at its end."""
+
+import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
-from replicas import Cluster, block_on, wait_for
+from replicas import WAIT_SECONDS, Cluster, block_on, wait_for
 
 
 def call(pool, *words):
@@ -53,3 +56,17 @@ def test_reports_and_values_outlast_the_leader_and_the_owner(pool, cluster, hand
     pool.workers["one"].terminate()
     (later,) = pool.settle(two=1)
     wait_for_report(pool, later, "second")
+
+
+@pytest.mark.parametrize("leaves_at_once", [False, True])
+def test_the_last_report_reaches_the_leader(pool, leaves_at_once):
+    pool.put("a", "echo")
+    one = pool.start("one", **({"LEAVES_AT_ONCE": "1"} if leaves_at_once else {}))
+    (run,) = pool.settle(one=1)
+    pool.start("two")
+    with ThreadPoolExecutor() as threads:
+        token = threads.submit(call, pool, "await", pool.name, "a", "last")
+        # The leader's watch exists once it has set this value.
+        wait_for_report(pool, run, "awaited")
+        one.send_signal(signal.SIGINT if leaves_at_once else signal.SIGTERM)
+        assert token.result(WAIT_SECONDS) == str(run[2])

@@ -43,8 +43,10 @@ async def handle(item):
             raise TimeoutError(f"cannot run {item.key}")
         await asyncio.Future()
     finally:
+        if payload == "echo":
+            item.report(b"last")
         if payload == "stuck":
-            await asyncio.Future()
+            await asyncio.to_thread(time.sleep, 3600)
         if payload == "linger":
             # A run that has failed by itself can still be cancelled here.
             with contextlib.suppress(asyncio.CancelledError):

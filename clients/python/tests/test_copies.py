@@ -74,8 +74,12 @@ async def test_the_deadline_spares_a_copy_but_withholds_its_token(worker, copy):
     worker.runs._expire()
     worker.order("PROMOTE", 2)
     await assert_waits(copy.ownership())
+    assert not copy.is_cancelled
     worker.renew()
     assert (await copy.ownership()).token == 2
+    assert not copy.is_cancelled
+    worker.runs.deadline = 0
+    assert copy.is_cancelled
     worker.runs._expire()
     with pytest.raises(asyncio.CancelledError):
         await copy.ownership()

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import time
 
 import pytest
 from fake_cluster import with_channel
@@ -90,7 +91,7 @@ async def test_a_stuck_handler_is_shown_and_is_reported_only_when_it_ends(fake, 
 
 @with_channel()
 async def test_a_fenced_worker_gives_up_on_a_stuck_handler(fake, channel):
-    running = asyncio.create_task(PoolWorker(channel, "p", "w", ttl=600, stop_timeout=0.01).run(Handler()))
+    running = asyncio.create_task(PoolWorker(channel, "p", "w", ttl=600, stop_timeout=0.01, exit_if_stuck=False).run(Handler()))
     leader = await Leader().accept(fake)
     await leader.order("RUN", "stuck")
     await leader.expect("READY", "stuck")
@@ -103,7 +104,7 @@ async def test_a_fenced_worker_gives_up_on_a_stuck_handler(fake, channel):
 @with_channel()
 async def test_a_stuck_handler_ends_the_worker_only_once_its_item_is_lost(fake, channel):
     for loss in ({"order": RunOrder(action="ACTION_FORGET", key="stuck", token=1)}, {"closed": {"why": "WHY_FENCED"}}):
-        worker = PoolWorker(channel, "p", "w", ttl=600)
+        worker = PoolWorker(channel, "p", "w", ttl=600, exit_if_stuck=False)
         running = asyncio.create_task(worker.run(Handler()))
         leader = await Leader().accept(fake)
         await leader.order("RUN", "stuck")
@@ -129,7 +130,7 @@ async def test_a_cancellation_that_a_child_task_drops_ends_the_worker_once_the_i
         item.ready()
         await asyncio.create_task(child())
 
-    running = asyncio.create_task(PoolWorker(channel, "p", "w", ttl=600, stop_timeout=0.01).run(handle))
+    running = asyncio.create_task(PoolWorker(channel, "p", "w", ttl=600, stop_timeout=0.01, exit_if_stuck=False).run(handle))
     try:
         leader = await Leader().accept(fake)
         await leader.order("RUN", "a")
@@ -243,7 +244,27 @@ def test_a_worker_starts_late_orders_only_after_a_timely_renewal():
         runs.extend(now + 600)
         assert [run.key for run in runs.running] == ["a"]
         runs.extend(now + 60)
-        assert runs._deadline == now + 600
+        assert runs.deadline > now + 500
         await runs.stop_all()
+
+    asyncio.run(test())
+
+
+def test_the_deadline_cancels_an_item_while_the_loop_is_blocked_and_a_renewal_does_not_undo_that(monkeypatch):
+    async def test():
+        items, loop = asyncio.Queue(), asyncio.get_running_loop()
+        runs = RunTable(items.put, lambda: None, ttl=600, stop_timeout=None)
+        runs.extend(loop.time() + 300)
+        runs.obey(RunOrder(action="ACTION_RUN", key="a"))
+        item = await items.get()
+        runs.extend(loop.time() + 400)
+        assert not item.is_cancelled
+        monotonic = time.monotonic
+        monkeypatch.setattr(time, "monotonic", lambda: monotonic() + 400)
+        assert item.is_cancelled
+        runs.extend(loop.time() + 400)
+        assert item.is_cancelled
+        await until(lambda: not runs.running)
+        assert runs.next_report().state == RunReport.STATE_STOPPED
 
     asyncio.run(test())

@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 from fake_cluster import with_channel
-from quorate.v1.pool_pb2 import CopyOrder, RunOrder
+from quorate.v1.pool_pb2 import CopyOrder, JoinPoolResponse, RunOrder
 from test_pool_worker import Leader
 
 from quorate_worker import HandlerTest, Item, PoolWorker
@@ -92,6 +92,34 @@ async def test_each_permit_brings_one_batch_and_a_new_stream_gets_the_reports_ag
     assert contents(await leader.receive("item_reports")) == [("a", b"last")]
     running.cancel()
     await leader.send(closed={"why": "WHY_CLOSED"})
+    await asyncio.wait([running])
+
+
+@with_channel()
+async def test_the_last_report_goes_with_a_stop_or_a_failure_and_precedes_a_close(fake, channel):
+    async def handler(item):
+        try:
+            if item.key == "failing":
+                raise RuntimeError
+            item.ready()
+            await asyncio.Future()
+        finally:
+            item.report(item.key.encode())
+
+    running = asyncio.create_task(PoolWorker(channel, "p", "w", ttl=600).run(handler))
+    leader = await Leader().open(stream := await fake.at(1))
+    for key in "", "a", "b", "c":
+        await leader.order("RUN", key)
+        await leader.expect("READY", key)
+    for action, key in ("STOP", ""), ("RUN", "failing"):
+        await leader.order(action, key)
+        report = await leader.receive("report")
+        assert report.HasField("item_report") and report.item_report == key.encode()
+    running.cancel()
+    await leader.receive("drain")
+    assert {(await leader.receive("report")).item_report for _ in range(3)} == {b"a", b"b", b"c"}
+    await leader.receive("close")
+    await stream.respond(JoinPoolResponse(closed={"why": "WHY_CLOSED"}).SerializeToString())
     await asyncio.wait([running])
 
 

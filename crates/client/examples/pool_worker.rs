@@ -32,21 +32,29 @@ async fn handle(item: Item, is_broken: bool) -> Result<(), HandlerError> {
             item.loading();
             tokio::time::sleep(Duration::from_millis(100)).await;
         },
-        "linger" | "stuck" => {
-            let cleanup = if payload == "stuck" {
-                Duration::MAX
-            } else {
-                Duration::from_millis(500)
-            };
+        "stuck" => {
+            let guard = item.guard();
+            tokio::task::spawn_blocking(move || {
+                std::thread::sleep(Duration::MAX);
+                drop((stop, guard));
+            });
+            item.ready();
+        }
+        "linger" => {
             let guard = item.guard();
             tokio::spawn(async move {
                 guard.cancelled().await;
-                tokio::time::sleep(cleanup).await;
+                tokio::time::sleep(Duration::from_millis(500)).await;
                 drop(stop);
             });
             item.ready();
         }
         "echo" => {
+            let (guard, last) = (item.guard(), item.clone());
+            tokio::spawn(async move {
+                guard.cancelled().await;
+                last.report("last")
+            });
             item.ready();
             let mut value = item.value();
             loop {

@@ -51,7 +51,8 @@ pub enum Error {
         #[source]
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
-    /// A pool worker has given up on handlers that still run although they were cancelled. End the process to stop them.
+    /// A pool worker has given up on handlers that still run although they were cancelled. Only the end of the
+    /// process stops them; see [`exit_if_stuck`](crate::PoolWorkerBuilder::exit_if_stuck).
     #[error("handlers did not stop in time: {keys:?}")]
     #[non_exhaustive]
     StopTimeout {

@@ -30,6 +30,6 @@ pub use auth::{AuthError, Authorizer};
 pub use convert::labels::worker_labels;
 pub use deadline::for_call as call_deadline;
 pub use permission::Permission;
-pub use reports::{Report, Reports};
+pub use reports::{LastReports, Report, Reports};
 pub use service::start;
 pub use status::{redirect, unauthorized, unavailable};

@@ -1,15 +1,17 @@
 //! The newest report of each pool item's owner, in the leader's memory.
 //!
 //! A reader names the term and the token that it expects. So a former owner's report, or one from an earlier term, is
-//! never read, even before its stream has removed it.
+//! never read, even before its stream has removed it. An owner's last report would be gone within one commit, so each
+//! watch gets a copy of it.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use quorate_api::v1;
-use quorate_types::Term;
+use quorate_types::{Revision, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -24,6 +26,14 @@ pub struct Report {
 }
 
 impl Report {
+    fn new(token: u64, data: Vec<u8>) -> Self {
+        Self {
+            token,
+            data: data.into(),
+            received_at: Instant::now(),
+        }
+    }
+
     /// The time since this leader got the report. A worker sends its reports again when it reconnects, so this starts
     /// from zero after a failover.
     #[must_use]
@@ -39,11 +49,27 @@ pub(crate) struct Source {
     pub(crate) stream: u64,
 }
 
+/// The last reports of the handlers that have ended under a prefix, until one watch has read them.
+#[derive(Debug)]
+pub struct LastReports {
+    pool: String,
+    prefix: String,
+    unread: Mutex<BTreeMap<String, (Revision, Report)>>,
+}
+
+impl LastReports {
+    /// Takes the newest one of each item, with a revision at which its sender owned the item.
+    pub fn take(&self) -> BTreeMap<String, (Revision, Report)> {
+        std::mem::take(&mut self.unread.lock())
+    }
+}
+
 /// The reports of all pools. The streams of the workers add and remove them.
 #[derive(Debug, Default)]
 pub struct Reports {
     pools: Mutex<BTreeMap<String, HashMap<String, (Source, Report)>>>,
     changes: watch::Sender<()>,
+    watches: Mutex<Vec<Weak<LastReports>>>,
 }
 
 impl Reports {
@@ -60,6 +86,42 @@ impl Reports {
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
+    }
+
+    /// Collects the last reports under a prefix, until the result is dropped.
+    #[must_use]
+    pub fn watch_last(&self, pool: &str, prefix: &str) -> Arc<LastReports> {
+        let last = Arc::new(LastReports {
+            pool: pool.to_owned(),
+            prefix: prefix.to_owned(),
+            unread: Mutex::default(),
+        });
+        let mut watches = self.watches.lock();
+        watches.retain(|watch| watch.strong_count() > 0);
+        watches.push(Arc::downgrade(&last));
+        last
+    }
+
+    /// Gives the watches the last report of the run that owns the item at `revision`.
+    pub(crate) fn add_last(&self, pool: &str, revision: Revision, last: v1::ItemReport) {
+        // An earlier report of the run must not be read after this one.
+        if let Some(items) = self.pools.lock().get_mut(pool)
+            && items
+                .get(&last.key)
+                .is_some_and(|(_, kept)| kept.token == last.token)
+        {
+            items.remove(&last.key);
+        }
+        let report = Report::new(last.token, last.data);
+        for watch in self.watches.lock().iter().filter_map(Weak::upgrade) {
+            if watch.pool == pool && last.key.starts_with(&watch.prefix) {
+                watch
+                    .unread
+                    .lock()
+                    .insert(last.key.clone(), (revision, report.clone()));
+            }
+        }
+        self.changes.send_replace(());
     }
 
     /// Replaces the reports that `source` has added for the same runs. Returns the rest of `batch`.
@@ -98,12 +160,7 @@ impl Reports {
         if items.get(&new.key).is_some_and(is_later) {
             return;
         }
-        let report = Report {
-            token: new.token,
-            data: new.data.into(),
-            received_at: Instant::now(),
-        };
-        items.insert(new.key, (source, report));
+        items.insert(new.key, (source, Report::new(new.token, new.data)));
         drop(pools);
         self.changes.send_replace(());
     }
@@ -115,15 +172,18 @@ impl Reports {
         let Some(items) = pools.get_mut(pool) else {
             return;
         };
-        if items.get(key).map(|(from, report)| (*from, report.token)) != Some((source, token)) {
-            return;
+        let is_own = items.get(key).map(|(from, report)| (*from, report.token)) == Some((source, token));
+        if is_own {
+            items.remove(key);
         }
-        items.remove(key);
+        // `add_last` may have left it empty.
         if items.is_empty() {
             pools.remove(pool);
         }
         drop(pools);
-        self.changes.send_replace(());
+        if is_own {
+            self.changes.send_replace(());
+        }
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_coordinator::PoolView;
-use quorate_coordinator_api::Report;
+use quorate_coordinator_api::{LastReports, Report};
 use quorate_types::Revision;
 use tokio::time::{Instant, sleep_until};
 
@@ -26,6 +27,7 @@ pub struct ReportWatch {
     reports: BTreeMap<String, Option<Report>>,
     /// The token of each item's owner. It has the same keys as `reports`.
     tokens: BTreeMap<String, Option<u64>>,
+    last_reports: Arc<LastReports>,
     /// The revision of those tokens, and the pool's id then. `None` before the first read.
     position: Option<(Revision, Option<u64>)>,
     next_read: Instant,
@@ -67,6 +69,7 @@ impl LeaderGuard {
             prefix: prefix.to_owned(),
             reports: BTreeMap::new(),
             tokens: BTreeMap::new(),
+            last_reports: self.kept_reports().watch_last(pool, prefix),
             position: None,
             next_read: Instant::now(),
         }
@@ -76,6 +79,9 @@ impl LeaderGuard {
 impl ReportWatch {
     /// Returns all reports: at once the first time, and then when an item has come or gone, or a report has another
     /// token or other data. It returns at most every 100 ms, and skips the states in between. Cancel-safe.
+    ///
+    /// It does not skip the last report of a handler that has ended since the previous call. That report comes once,
+    /// before any of the next owner, and its token may no longer own the item.
     pub async fn next(&mut self) -> Result<&BTreeMap<String, Option<Report>>, StoreError> {
         yield_before_error(pin!(self.changed())).await?;
         Ok(&self.reports)
@@ -87,6 +93,8 @@ impl ReportWatch {
         &mut self,
         mut condition: impl FnMut(&BTreeMap<String, Option<Report>>) -> bool,
     ) -> Result<&BTreeMap<String, Option<Report>>, StoreError> {
+        // The condition must not hold for a report whose owner had ended before this call.
+        self.last_reports.take();
         yield_before_error(pin!(self.read_after_pause())).await?;
         while !condition(&self.reports) {
             self.changed().await?;
@@ -127,8 +135,23 @@ impl ReportWatch {
         let mut has_changed = self.position.is_none();
         has_changed |= self.update_items(&snapshot);
         let (kept, term) = (self.leader.kept_reports(), self.leader.term());
+        // They are taken after the snapshot, so none is missing whose run has released its item by then.
+        let (mut last_reports, pool) = (self.last_reports.take(), snapshot.0.pool(&self.pool));
+        // An item that was put again since is another item.
+        last_reports.retain(|key, (owned_at, _)| {
+            let put_at = pool.as_ref().and_then(|pool| pool.item_revision(key));
+            put_at.is_some_and(|put_at| put_at <= *owned_at)
+        });
         for ((key, old), token) in self.reports.iter_mut().zip(self.tokens.values()) {
-            let new = token.and_then(|token| kept.get(term, &self.pool, key, token));
+            let last = last_reports.remove(key).map(|(_, last)| last);
+            // A report that the watch has returned is no change, and must not hide the present state.
+            let is_new = |last: &Report| {
+                old.as_ref()
+                    .is_none_or(|old| old.token <= last.token && content(old) != content(last))
+            };
+            let new = last
+                .filter(is_new)
+                .or_else(|| kept.get(term, &self.pool, key, (*token)?));
             has_changed |= old.as_ref().map(content) != new.as_ref().map(content);
             *old = new;
         }

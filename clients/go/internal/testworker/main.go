@@ -93,6 +93,7 @@ func handle(ctx context.Context, item quorate.Item) error {
 }
 
 func echo(ctx context.Context, item quorate.Item) (err error) {
+	defer func() { check(item.Report([]byte("last"))) }()
 	item.Ready()
 	for value := item.Value(); err == nil; value, err = item.NextValue(ctx, value) {
 		if errors.Is(item.Report(value), quorate.ErrReportTooLarge) {

@@ -269,6 +269,7 @@ type RunReport struct {
 	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Token         uint64                 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
 	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	ItemReport    []byte                 `protobuf:"bytes,5,opt,name=item_report,json=itemReport,proto3,oneof" json:"item_report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -329,6 +330,13 @@ func (x *RunReport) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *RunReport) GetItemReport() []byte {
+	if x != nil {
+		return x.ItemReport
+	}
+	return nil
 }
 
 type ItemReports struct {
@@ -457,19 +465,22 @@ const file_quorate_goclient_requests_proto_rawDesc = "" +
 	"\bcapacity\x18\x06 \x01(\x04R\bcapacity\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\a \x01(\x04R\tsessionId\x12\x14\n" +
-	"\x05epoch\x18\b \x01(\x04R\x05epoch\"\xfe\x01\n" +
+	"\x05epoch\x18\b \x01(\x04R\x05epoch\"\xb4\x02\n" +
 	"\tRunReport\x127\n" +
 	"\x05state\x18\x01 \x01(\x0e2!.quorate.goclient.RunReport.StateR\x05state\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"z\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12$\n" +
+	"\vitem_report\x18\x05 \x01(\fH\x00R\n" +
+	"itemReport\x88\x01\x01\"z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_STARTED\x10\x01\x12\x11\n" +
 	"\rSTATE_LOADING\x10\x02\x12\x0f\n" +
 	"\vSTATE_READY\x10\x03\x12\x11\n" +
 	"\rSTATE_STOPPED\x10\x04\x12\x10\n" +
-	"\fSTATE_FAILED\x10\x05\"E\n" +
+	"\fSTATE_FAILED\x10\x05B\x0e\n" +
+	"\f_item_report\"E\n" +
 	"\vItemReports\x126\n" +
 	"\areports\x18\x01 \x03(\v2\x1c.quorate.goclient.ItemReportR\areports\"H\n" +
 	"\n" +
@@ -523,6 +534,7 @@ func file_quorate_goclient_requests_proto_init() {
 		return
 	}
 	file_quorate_goclient_cluster_proto_init()
+	file_quorate_goclient_requests_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -21,7 +21,7 @@ class ItemCopy:
     @property
     def is_cancelled(self) -> bool:
         """Like `Item.is_cancelled`."""
-        return bool(self._run and self._run.is_cancelled)
+        return bool(self._run and self._run.must_stop)
 
     def loading(self) -> None:
         """Reports progress, from any thread. Call it after each step of a long load, which otherwise counts as hung."""
@@ -46,7 +46,7 @@ class CopyRun(Run):
 
     def __init__(self, order: RunOrder, table: RunTable, older: list[CopyRun]) -> None:
         super().__init__(order, table)
-        self.is_copy = True
+        self.is_copy, self._is_owner = True, False
         self._older = [run._work.task for run in older if run._work]
         self._owned_or_ended = asyncio.Event()
         self._has_token = False
@@ -55,6 +55,7 @@ class CopyRun(Run):
         self.token, self.is_copy, self._state, self.loading_at = token, False, RunReport.STATE_STARTED, None
 
     def grant(self) -> None:
+        self._is_owner = True
         self._owned_or_ended.set()
 
     def cancel(self, is_lost: bool = False) -> None:

@@ -17,7 +17,7 @@ class Rejected(Exception):
 
 
 class StopTimeout(Exception):
-    """The handlers of the items `keys` still run, although they were cancelled. End the process to stop them."""
+    """The handlers of the items `keys` still run, although they were cancelled. Only the end of the process stops them."""
 
     def __init__(self, keys: tuple[str, ...]) -> None:
         super().__init__(f"handlers did not stop in time: {', '.join(map(repr, keys))}")

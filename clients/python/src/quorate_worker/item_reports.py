@@ -32,10 +32,11 @@ class ReportQueue:
         with self._lock:
             self._newest[run] = None
 
-    def remove(self, run: Reporter) -> None:
+    def remove(self, run: Reporter) -> bytes | None:
+        """Returns the run's newest report."""
         with self._lock:
-            self._newest.pop(run, None)
             self._due.pop(run, None)
+            return self._newest.pop(run, None)
 
     def put(self, run: Reporter, data: bytes) -> None:
         with self._lock:

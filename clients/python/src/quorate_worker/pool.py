@@ -2,12 +2,15 @@
 
 import asyncio
 import logging
+import os
+import threading
 from dataclasses import dataclass
 
 from quorate.v1.pool_pb2 import OpenPoolSession
 
 from .channel import LeaderChannel
 from .copies import CopyHandler, as_item_handler
+from .errors import StopTimeout
 from .pool_session import PoolSession
 from .runs import ItemHandler
 from .waiting import first_of
@@ -15,6 +18,8 @@ from .waiting import first_of
 log = logging.getLogger(__name__)
 # If the leader does not confirm a close within this time, the session is left to expire.
 CLOSE_SECONDS = 3
+# The time that a program has for its own exit after a `StopTimeout`.
+EXIT_SECONDS = 5
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,7 +47,8 @@ class PoolWorker:
 
     A cancelled handler has `stop_timeout` seconds to end. After that, `run` raises `StopTimeout` if the worker has lost the
     item or is leaving. The item is never reported as stopped. `None` means 30 s for a lost item, and no limit for a
-    worker that leaves.
+    worker that leaves. The process is ended 5 s after that error, with the status 1, because `asyncio.run` and an
+    ordinary exit would wait for the handler. With `exit_if_stuck=False`, the program must end it itself.
     """
 
     def __init__(
@@ -57,6 +63,7 @@ class PoolWorker:
         capacity: int = 1,
         address: str = "",
         stop_timeout: float | None = None,
+        exit_if_stuck: bool = True,
         zone: str = "",
     ) -> None:
         if not 1 <= ttl <= 86_400:
@@ -65,7 +72,7 @@ class PoolWorker:
             raise ValueError(f"the stop timeout must be positive or None, not {stop_timeout}")
         if strict and allow_overlap:
             raise ValueError("a strict worker cannot allow an overlap")
-        self._allow_overlap = allow_overlap
+        self._allow_overlap, self._exit_if_stuck = allow_overlap, exit_if_stuck
         self._channel, self._stop_timeout, self._zone = channel, stop_timeout, zone
         self._session: PoolSession | None = None
         self._opening = OpenPoolSession(
@@ -135,6 +142,14 @@ class PoolWorker:
                 if session.is_open:
                     session.close()
                     await first_of(attached, seconds=CLOSE_SECONDS)
+            except StopTimeout as error:
+                # Even if the handler's task ends meanwhile, a thread that it has awaited can go on.
+                if self._exit_if_stuck:
+                    timer = threading.Timer(EXIT_SECONDS, os._exit, [1])
+                    timer.daemon = True
+                    timer.start()
+                    log.critical("ending the process in %d s: %s", EXIT_SECONDS, error)
+                raise
             finally:
                 attached.cancel()
                 await asyncio.gather(attached, return_exceptions=True)

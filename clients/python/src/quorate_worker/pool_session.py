@@ -57,6 +57,11 @@ class Outbox:
                 self._last_receipt = self._orders_read
                 yield JoinPoolRequest(report=RunReport(state=RunReport.STATE_STARTED, token=self._orders_read))
             while self.opened and leaving_sent < len(self._leaving):
+                # `close` releases every run, so only the handlers' last reports must precede it.
+                is_close = self._leaving[leaving_sent].HasField("close")
+                while is_close and self.opened and (last := self._runs.next_report()):
+                    if last.HasField("item_report"):
+                        yield JoinPoolRequest(report=last)
                 yield self._leaving[leaving_sent]
                 leaving_sent += 1
             if self.opened and self._item_reports_wanted and (batch := self._runs.item_reports.next_batch()):

@@ -36,8 +36,11 @@ class Item:
 
     @property
     def is_cancelled(self) -> bool:
-        """Whether the handler must stop. Check it in the threads and tasks that the handler has started."""
-        return bool(self._run and self._run.is_cancelled)
+        """Whether the handler must stop. Check it in the threads and tasks that the handler has started.
+
+        It turns true at the worker's deadline even while the event loop is blocked.
+        """
+        return bool(self._run and self._run.must_stop)
 
     def loading(self) -> None:
         """Reports progress. Call it within the first second, then after each step, and finally call `ready`."""
@@ -58,7 +61,7 @@ class Item:
         """Tells the leader's program about the item, such as its position. Raises `ValueError` beyond 256 bytes.
 
         It does not wait, writes nothing to the log, and may be called at any rate: the worker sends only the newest
-        report, and sends it again to a new leader. A report is dropped once the handler has stopped.
+        report, and sends it again to a new leader. The last one is sent when the handler has ended.
         """
         # Anything but bytes must fail here, and not in the session's stream. `bytes` alone would accept a number.
         data = bytes(memoryview(data))
@@ -94,11 +97,14 @@ class Run:
         self.loading_at: float | None = None
         self.key, self.token = order.key, order.token
         self.is_copy = False
+        # Whether the handler may write, so that the deadline applies to it.
+        self._is_owner = True
         self.value = order.value
         self._value_set_or_ended = asyncio.Event()
         self._item = Item(order.key, order.payload, order.weight, order.token, self)
         self._table = table
         self._state, self._error = RunReport.STATE_STARTED, ""
+        self._last_item_report: bytes | None = None
         self._work: CancellableTask | None = None
         self.is_cancelled = False
         self._stuck_timer: asyncio.TimerHandle | None = None
@@ -110,6 +116,11 @@ class Run:
     @property
     def is_working(self) -> bool:
         return bool(self._work and not self._work.task.done() and not self.is_cancelled)
+
+    @property
+    def must_stop(self) -> bool:
+        # This reads the clock before the deadline, which `RunTable.extend` relies on.
+        return (self._is_owner and time.monotonic() >= self._table.deadline) or self.is_cancelled
 
     def start(self, handler: ItemHandler) -> None:
         if not self.is_cancelled:
@@ -149,7 +160,9 @@ class Run:
             self._table.report(self)
 
     def take_report(self) -> RunReport:
-        report = RunReport(state=self._state, key=self.key, token=self.token, error=self._error)
+        report = RunReport(
+            state=self._state, key=self.key, token=self.token, error=self._error, item_report=self._last_item_report
+        )
         # Progress is reported once, so that a new stream does not hide a hung run.
         if self._state == RunReport.STATE_LOADING:
             self._state = RunReport.STATE_STARTED
@@ -170,13 +183,14 @@ class Run:
         error = None if task.cancelled() else task.exception()
         if error:
             log.error("the item %r failed", self._item.key, exc_info=error)
-        if self.is_cancelled:
+        if self.must_stop:
             self._state = RunReport.STATE_STOPPED
         else:
             self._state, self._error = RunReport.STATE_FAILED, describe_failure(error or asyncio.CancelledError())
         if self._stuck_timer:
             self._stuck_timer.cancel()
         self._value_set_or_ended.set()
+        self._last_item_report = self._table.item_reports.remove(self)
         self._table.on_ended(self)
 
 
@@ -202,7 +216,8 @@ class RunTable:
         self.item_reports = ReportQueue(on_report)
         self._stopping = False
         self._ttl = ttl or math.inf
-        self._deadline = -math.inf if ttl else math.inf
+        # By `time.monotonic`, because a loop may cache its own time. Threads read it.
+        self.deadline = -math.inf if ttl else math.inf
         self._expiry: asyncio.TimerHandle | None = None
         # Starts runs with the next renewal. Giving them back would put more orders ahead of that renewal.
         self._deferred: list[Callable[[], None]] = []
@@ -254,14 +269,19 @@ class RunTable:
         return None
 
     def extend(self, deadline: float) -> None:
-        """Sets the deadline of rule 6."""
+        """Sets the deadline of rule 6, which is given in the loop's time."""
         loop = asyncio.get_running_loop()
+        left, now = deadline - loop.time(), time.monotonic()
         # The `open` of a replacement can be older than the last keepalive of the stream that it replaces.
-        if deadline <= max(loop.time(), self._deadline):
+        if now + left <= max(now, self.deadline):
             return
+        former, self.deadline = self.deadline, now + left
         if self._expiry:
             self._expiry.cancel()
-        self._deadline, self._expiry = deadline, loop.call_at(deadline, self._expire)
+            # A thread may have stopped at the former deadline, so its run must not go on.
+            if time.monotonic() >= former:
+                self._stop_owners()
+        self._expiry = loop.call_later(left, self._expire)
         for start in self._deferred:
             start()
         self._deferred.clear()
@@ -285,7 +305,6 @@ class RunTable:
     def on_ended(self, run: Run) -> None:
         self._stuck.discard(run)
         self.running.remove(run)
-        self.item_reports.remove(run)
         self._ended_or_stuck.set()
         self.report(run)
 
@@ -312,12 +331,16 @@ class RunTable:
             self.lost_run_is_stuck.set_result(None)
 
     def _when_renewed(self, start: Callable[[], None]) -> None:
-        if asyncio.get_running_loop().time() < self._deadline:
+        if time.monotonic() < self.deadline:
             start()
         else:
             self._deferred.append(start)
 
     def _expire(self) -> None:
+        self.deadline, self._expiry = -math.inf, None
+        self._stop_owners()
+
+    def _stop_owners(self) -> None:
         for run in self._runs.values():
             if not run.is_copy:
                 run.cancel(is_lost=True)

@@ -9,7 +9,7 @@ use quorate_api::v1;
 use quorate_api::v1::run_report::State;
 use tokio::sync::{oneshot, watch};
 
-use super::deadline::{Deadline, has_passed, run_unless};
+use super::deadline::{Deadline, RunDeadline, has_passed, run_until};
 use super::item::{Item, ItemGuard, report_progress};
 use super::mailbox::Mailbox;
 use crate::worker::HandlerError;
@@ -37,6 +37,7 @@ struct Signals {
     is_token_taken: AtomicBool,
     is_ready: watch::Sender<bool>,
     is_cancelled: watch::Sender<bool>,
+    deadline: RunDeadline,
 }
 
 impl ItemCopy {
@@ -48,7 +49,10 @@ impl ItemCopy {
 
     /// Like [`Item::guard`]. The guard stays valid when this worker becomes the owner.
     pub fn guard(&self) -> ItemGuard {
-        ItemGuard(self.signals.is_cancelled.subscribe())
+        ItemGuard(
+            self.signals.is_cancelled.subscribe(),
+            self.signals.deadline.clone(),
+        )
     }
 
     /// Reports that the copy is prepared, and waits until this worker owns the item. The item then counts as loading:
@@ -80,6 +84,7 @@ impl ItemCopy {
             mailbox,
             signals.is_ready.clone(),
             signals.is_cancelled.clone(),
+            signals.deadline.clone(),
         ))
     }
 }
@@ -90,7 +95,7 @@ pub(super) async fn run_copy(
     order: v1::RunOrder,
     promotion: oneshot::Receiver<Mailbox>,
     is_cancelled: watch::Sender<bool>,
-    deadline: Deadline,
+    mut deadline: Deadline,
     report: impl Fn(u64, State),
 ) -> Option<String> {
     let signals = Arc::new(Signals {
@@ -103,7 +108,7 @@ pub(super) async fn run_copy(
         weight: order.weight,
         signals: Arc::clone(&signals),
     };
-    let (preparation, mut renewals) = (signals.is_prepared.subscribe(), deadline.clone());
+    let preparation = signals.is_prepared.subscribe();
     let reporting = async {
         let as_copy = async {
             report_progress(preparation, |state| report(order.token, state)).await;
@@ -115,7 +120,8 @@ pub(super) async fn run_copy(
             never = as_copy => never,
         };
         let (token, readiness) = (mailbox.token(), signals.is_ready.subscribe());
-        if renewals.wait_for(|deadline| !has_passed(*deadline)).await.is_ok() {
+        if deadline.wait_for(|deadline| !has_passed(*deadline)).await.is_ok() {
+            signals.deadline.apply(deadline);
             signals.mailbox.send_replace(Some(mailbox));
         }
         report_progress(readiness, |state| report(token, state)).await;
@@ -131,10 +137,9 @@ pub(super) async fn run_copy(
         signals.is_ready.send_replace(true);
         pending().await
     };
-    let is_late = || signals.mailbox.borrow().is_some() && has_passed(*deadline.borrow());
     tokio::select! {
         biased;
         never = reporting => never,
-        ended = run_unless(is_late, work) => ended,
+        ended = run_until(signals.deadline.clone(), work) => ended,
     }
 }

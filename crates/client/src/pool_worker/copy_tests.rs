@@ -10,7 +10,7 @@ use quorate_api::v1::copy_order::Action::{Prepare, Promote};
 use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, advance, timeout};
 
 use super::copy::ItemCopy;
 use super::monitor::PoolWorkerMonitor;
@@ -101,9 +101,13 @@ async fn the_deadline_spares_a_copy_but_withholds_its_token() {
     test.copy_order(Promote, 2);
     assert_eq!(test.report().await, None);
     assert!(copy.ownership().now_or_never().is_none());
+    assert!(!copy.guard().is_cancelled());
     test.runs.set_deadline(Instant::now() + MINUTE / 2);
     assert_eq!(copy.ownership().await.unwrap().token, 2);
     assert_eq!(test.report().await, Some((2, State::Loading)));
+    assert!(!copy.guard().is_cancelled());
+    advance(MINUTE / 2).await;
+    assert!(copy.guard().is_cancelled());
     assert_eq!(test.report().await, Some((2, State::Stopped)));
     assert!(copy.ownership().await.is_err());
 }

@@ -36,6 +36,7 @@ pub(super) struct Driver {
     pub(super) open: v1::OpenPoolSession,
     pub(super) metadata: MetadataMap,
     pub(super) runs: Runs,
+    pub(super) exits_if_stuck: bool,
     pub(super) monitor: PoolWorkerMonitor,
     /// Closed once the worker is dropped.
     pub(super) goal: watch::Receiver<Goal>,
@@ -59,8 +60,11 @@ impl Driver {
         }
         loop {
             let ended = self.run_session().await;
-            let cancelled = self.cancelled.unwrap_or(self.runs.running());
+            let cancelled = self.cancelled.unwrap_or(self.runs.tasks().running());
             let ended = self.runs.clear_lost().await.and(ended);
+            if self.exits_if_stuck && matches!(ended, Err(Error::StopTimeout { .. })) {
+                self.runs.tasks().exit_unless_ended();
+            }
             self.requests = None;
             let (pool, name) = (&self.open.pool, &self.open.name);
             ended.inspect_err(|error| tracing::warn!(pool, name, %error, "a pool worker has stopped"))?;
@@ -163,8 +167,10 @@ impl Driver {
 
     /// `close` releases all items, so it is not sent while one is stuck.
     async fn close(&mut self) -> Result<(), Error> {
-        self.cancelled.get_or_insert(self.runs.running());
-        self.runs.clear().await?;
+        self.cancelled.get_or_insert(self.runs.tasks().running());
+        for report in self.runs.stop_all().await? {
+            self.send(RequestKind::Report(report));
+        }
         self.send(RequestKind::Close(v1::CloseSession {}));
         Ok(())
     }

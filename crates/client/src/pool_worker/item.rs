@@ -7,6 +7,7 @@ use quorate_api::v1::run_report::State;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::deadline::RunDeadline;
 use super::mailbox::Mailbox;
 use crate::error::Error;
 
@@ -29,21 +30,23 @@ pub struct Item {
     is_ready: watch::Sender<bool>,
     /// Its receivers are the guards.
     is_cancelled: watch::Sender<bool>,
+    deadline: RunDeadline,
 }
 
 /// Keeps an item from counting as stopped, until it and its clones are dropped. See [`Item::guard`].
 #[derive(Debug, Clone)]
 #[must_use = "dropping the guard lets the item move"]
-pub struct ItemGuard(pub(super) watch::Receiver<bool>);
+pub struct ItemGuard(pub(super) watch::Receiver<bool>, pub(super) RunDeadline);
 
 impl ItemGuard {
-    /// Whether the work must end, because the item is taken away or its handler has failed.
+    /// Whether the work must end, because the item is taken away or its handler has failed. It turns true at
+    /// the worker's deadline even while the runtime is blocked.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        *self.0.borrow()
+        self.1.has_passed() || *self.0.borrow()
     }
 
-    /// Waits until [`Self::is_cancelled`].
+    /// Waits until [`Self::is_cancelled`]. The worker's runtime ends the wait, so it must not be blocked.
     pub async fn cancelled(&self) {
         let _ = self.0.clone().wait_for(|is_cancelled| *is_cancelled).await;
     }
@@ -55,6 +58,7 @@ impl Item {
         mailbox: Mailbox,
         is_ready: watch::Sender<bool>,
         is_cancelled: watch::Sender<bool>,
+        deadline: RunDeadline,
     ) -> Self {
         Self {
             key: order.key,
@@ -64,6 +68,7 @@ impl Item {
             mailbox,
             is_ready,
             is_cancelled,
+            deadline,
         }
     }
 
@@ -81,7 +86,7 @@ impl Item {
     /// # }
     /// ```
     pub fn guard(&self) -> ItemGuard {
-        ItemGuard(self.is_cancelled.subscribe())
+        ItemGuard(self.is_cancelled.subscribe(), self.deadline.clone())
     }
 
     /// Reports that the item is still loading, and has advanced. Call it first, then every few seconds, and finally
@@ -100,8 +105,8 @@ impl Item {
     /// only the newest report, in memory, and only while this handler owns the item.
     ///
     /// Calls never wait, and any thread can make them at any rate. The worker sends the newest report about five times
-    /// a second, and again to each new leader. So report a state, not an event. The last reports of a handler that
-    /// ends may not arrive, and a leader of 0.9.0 gets none.
+    /// a second, and again to each new leader. So report a state, not an event. The last one is sent when the
+    /// handler and its guards have ended.
     ///
     /// It fails with [`Error::Invalid`] if `data` has more than 256 bytes.
     pub fn report(&self, data: impl Into<Vec<u8>>) -> Result<(), Error> {

@@ -95,12 +95,14 @@ impl Mailboxes {
         }
     }
 
-    /// Drops the run's report, and those that its handler still makes.
-    pub(super) fn close(&self, run: &RunId) {
+    /// Returns the run's newest report. Those that its handler still makes are dropped.
+    pub(super) fn close(&self, run: &RunId) -> Option<Vec<u8>> {
         let mut state = self.0.lock();
-        if let Some(place) = state.runs.remove(run).and_then(|contents| contents.place) {
+        let contents = state.runs.remove(run)?;
+        if let Some(place) = contents.place {
             state.due.remove(&place);
         }
+        contents.report
     }
 
     pub(super) fn close_all(&self) {

@@ -76,6 +76,7 @@ impl Worker {
             open,
             metadata,
             stop_timeout: None,
+            exits_if_stuck: true,
             monitor: PoolWorkerMonitor::new(),
         }
     }
@@ -89,6 +90,7 @@ pub struct PoolWorkerBuilder {
     open: v1::OpenPoolSession,
     metadata: MetadataMap,
     stop_timeout: Option<Duration>,
+    exits_if_stuck: bool,
     monitor: PoolWorkerMonitor,
 }
 
@@ -152,6 +154,13 @@ impl PoolWorkerBuilder {
     /// item, and no limit for a worker that leaves.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.stop_timeout = (!timeout.is_zero()).then_some(timeout.min(STOP_TIMEOUT_MAX));
+        self
+    }
+
+    /// Sets whether the worker ends the process, with the status 1, if a handler or its guard still runs 5 seconds after
+    /// [`Error::StopTimeout`]. It does by default, because a return from `main` can wait for them for ever.
+    pub fn exit_if_stuck(mut self, exits: bool) -> Self {
+        self.exits_if_stuck = exits;
         self
     }
 
@@ -265,6 +274,7 @@ impl PoolWorkerBuilder {
             open: self.open,
             metadata: self.metadata,
             runs: Runs::new(handler, Tasks::new(self.stop_timeout, self.monitor.clone())),
+            exits_if_stuck: self.exits_if_stuck,
             monitor: self.monitor,
             goal: goal.subscribe(),
             joined: joined_sender,

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::copy::{CopyHandler, ItemCopy, run_copy};
-use super::deadline::{has_passed, run_unless};
+use super::deadline::{RunDeadline, has_passed, run_until};
 use super::item::{Item, report_until_ready};
 use super::mailbox::{Mailbox, Mailboxes};
 use super::monitor::RunId;
@@ -81,9 +81,19 @@ impl Runs {
     }
 
     pub(super) fn set_deadline(&mut self, deadline: Instant) {
-        self.deadline.send_replace(Some(deadline));
+        // A thread may have stopped at the former deadline, so its run must not go on.
+        if has_passed(self.deadline.send_replace(Some(deadline))) && !self.is_deadline_handled {
+            self.expire();
+        }
         // A renewal that comes too late must not cancel the runs that wait for a timely one.
         self.is_deadline_handled &= has_passed(Some(deadline));
+    }
+
+    fn expire(&mut self) {
+        let items = self.tasks.running();
+        tracing::warn!(items, "the session was not renewed in time; stopping all items");
+        self.is_deadline_handled = true;
+        self.tasks.cancel_if(|id| !self.copies.contains_key(id));
     }
 
     /// The reports for a new stream. One stands for all ready runs if they have the leader's `digest`.
@@ -106,8 +116,8 @@ impl Runs {
         &self.mailboxes
     }
 
-    pub(super) fn running(&self) -> usize {
-        self.tasks.running()
+    pub(super) fn tasks(&self) -> &Tasks {
+        &self.tasks
     }
 
     /// Carries out an order, and returns the report that it needs at once.
@@ -142,7 +152,7 @@ impl Runs {
             state: state.into(),
             key: id.0.clone(),
             token: id.1,
-            error: String::new(),
+            ..Default::default()
         };
         let stopped = (state == State::Stopped).then(|| report.clone());
         self.table.insert(id, report);
@@ -217,13 +227,20 @@ impl Runs {
     }
 
     fn spawn(&mut self, handler: ItemHandler, id: RunId, mut order: v1::RunOrder) {
-        let deadline = self.deadline.subscribe();
+        let deadline = RunDeadline::default();
+        deadline.apply(self.deadline.subscribe());
         let (states, own_id) = (self.state_sender.clone(), id.clone());
         let (is_ready, readiness) = watch::channel(false);
-        let (is_cancelled, mut renewals) = (watch::Sender::new(false), deadline.clone());
+        let (is_cancelled, mut renewals) = (watch::Sender::new(false), self.deadline.subscribe());
         let mailbox = self.mailboxes.open(id.clone(), std::mem::take(&mut order.value));
-        let item = Item::new(order, mailbox, is_ready.clone(), is_cancelled.clone());
-        let guarded = run_unless(move || has_passed(*deadline.borrow()), async move {
+        let item = Item::new(
+            order,
+            mailbox,
+            is_ready.clone(),
+            is_cancelled.clone(),
+            deadline.clone(),
+        );
+        let guarded = run_until(deadline, async move {
             if let Err(error) = handler(item).await {
                 return error.to_string();
             }
@@ -245,21 +262,28 @@ impl Runs {
         });
     }
 
-    /// Cancels all runs, waits until they have ended, and forgets them. Only a stop timeout limits the wait.
-    pub(super) async fn clear(&mut self) -> Result<(), Error> {
-        self.stop_all(self.tasks.has_stop_timeout()).await
+    /// Cancels all runs, and waits until they have ended. Only a stop timeout limits the wait. Returns the reports
+    /// that carry a handler's last report.
+    pub(super) async fn stop_all(&mut self) -> Result<Vec<v1::RunReport>, Error> {
+        self.tasks.stop_all(self.tasks.has_stop_timeout()).await?;
+        let stopped = self.table.iter_mut().filter_map(|(id, report)| {
+            let last = self.mailboxes.close(id)?;
+            report.set_state(State::Stopped);
+            report.item_report = Some(last);
+            Some(report.clone())
+        });
+        let stopped = stopped.collect();
+        // A new stream repeats only these, because `close` releases the others.
+        self.table.retain(|_, report| report.item_report.is_some());
+        Ok(stopped)
     }
 
-    /// Like [`Self::clear`], for items that may have new owners. It fails once only stuck runs remain.
+    /// Cancels and forgets all runs, whose items may have new owners. It fails once only stuck runs remain.
     pub(super) async fn clear_lost(&mut self) -> Result<(), Error> {
-        self.stop_all(true).await
-    }
-
-    async fn stop_all(&mut self, gives_up: bool) -> Result<(), Error> {
         self.table.clear();
         self.copies.clear();
         self.mailboxes.close_all();
-        self.tasks.stop_all(gives_up).await
+        self.tasks.stop_all(true).await
     }
 
     /// Waits for the next report to send, and enforces the deadline meanwhile. Fails if a run that the cluster has
@@ -274,9 +298,7 @@ impl Runs {
             let report = tokio::select! {
                 biased;
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    tracing::warn!(items = self.tasks.running(), "the session was not renewed in time; stopping all items");
-                    self.is_deadline_handled = true;
-                    self.tasks.cancel_if(|id| !self.copies.contains_key(id));
+                    self.expire();
                     None
                 }
                 ended = self.tasks.advance() => ended.and_then(|(id, error)| self.on_ended(&id, error)),
@@ -302,8 +324,9 @@ impl Runs {
 
     fn on_ended(&mut self, id: &RunId, error: Option<String>) -> Option<v1::RunReport> {
         self.copies.remove(id);
-        self.mailboxes.close(id);
+        let last = self.mailboxes.close(id);
         let report = self.table.get_mut(id)?;
+        report.item_report = last;
         match error {
             Some(mut error) => {
                 tracing::warn!(key = report.key, error, "an item failed");

@@ -6,7 +6,7 @@ use quorate_api::v1;
 use quorate_api::v1::run_order::Action;
 use quorate_api::v1::run_report::State;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, advance, timeout};
 
 use super::item::{Item, ItemGuard};
 use super::monitor::{PoolWorkerMonitor, PoolWorkerState};
@@ -91,10 +91,10 @@ async fn only_a_stop_timeout_ends_the_wait_of_a_worker_that_leaves() {
     for stop_timeout in [None, Some(MINUTE)] {
         let mut test = Test::new(stop_timeout);
         let (_stuck, slow) = (test.start("stuck").await, test.start("slow").await);
-        assert!(timeout(MINUTE / 4, test.runs.clear()).await.is_err());
+        assert!(timeout(MINUTE / 4, test.runs.stop_all()).await.is_err());
         assert!(test.monitor.state().stuck.is_empty());
         drop(slow);
-        match (timeout(MINUTE, test.runs.clear()).await, stop_timeout) {
+        match (timeout(MINUTE, test.runs.stop_all()).await, stop_timeout) {
             (Ok(Err(Error::StopTimeout { keys })), Some(_)) => assert_eq!(keys, ["stuck"]),
             (Err(_), None) => {}
             other => panic!("{other:?}"),
@@ -122,6 +122,22 @@ async fn a_stuck_run_fails_the_worker_only_once_its_item_is_lost() {
         let failed = timeout(Duration::ZERO, failing).await.unwrap();
         assert!(matches!(failed, Err(Error::StopTimeout { keys }) if keys == ["a"]));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_sees_the_deadline_before_the_worker_does_and_a_renewal_does_not_undo_that() {
+    let mut test = Test::new(None);
+    test.runs.set_deadline(Instant::now() + MINUTE);
+    let guard = test.start("a").await;
+    test.runs.set_deadline(Instant::now() + MINUTE * 2);
+    advance(MINUTE).await;
+    assert!(!guard.is_cancelled());
+    advance(MINUTE).await;
+    assert!(guard.is_cancelled());
+    test.runs.set_deadline(Instant::now() + MINUTE);
+    assert!(guard.is_cancelled());
+    drop(guard);
+    assert_eq!(test.report().await, Some(State::Stopped));
 }
 
 #[tokio::test(start_paused = true)]

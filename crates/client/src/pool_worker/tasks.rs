@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
+use std::io::{Write, stderr};
 use std::time::Duration;
+use std::{process, thread};
 
 use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
@@ -13,6 +15,8 @@ use crate::error::Error;
 
 /// Without a stop timeout, a cancelled run counts as stuck after this time.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
+/// The time that a program has for its own exit after [`Error::StopTimeout`].
+const EXIT_AFTER: Duration = Duration::from_secs(5);
 
 struct LiveRun {
     task: AbortHandle,
@@ -63,6 +67,23 @@ impl Tasks {
     pub(super) fn stop_timeout_error(&self) -> Error {
         let keys = self.stuck.iter().map(|(key, _)| key.clone()).collect();
         Error::StopTimeout { keys }
+    }
+
+    /// Ends the process unless the runs end soon. That needs a thread, because a runtime that is dropped waits for them.
+    pub(super) fn exit_unless_ended(&self) {
+        let error = self.stop_timeout_error();
+        let runs = self.live.values();
+        let runs = Vec::from_iter(runs.map(|run| (run.task.clone(), run.is_cancelled.clone())));
+        thread::spawn(move || {
+            thread::sleep(EXIT_AFTER);
+            if runs
+                .iter()
+                .any(|(task, guards)| !task.is_finished() || !guards.is_closed())
+            {
+                let _ = writeln!(stderr(), "ending the process: {error}");
+                process::exit(1);
+            }
+        });
     }
 
     pub(super) fn is_live(&self, id: &RunId) -> bool {

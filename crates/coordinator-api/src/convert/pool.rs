@@ -118,6 +118,8 @@ pub(crate) fn check_report(report: &v1::RunReport) -> Result<(), Malformed> {
     if report.state() == v1::run_report::State::Unspecified {
         return Err(Malformed::unknown_value("report.state", report.state));
     }
+    let last = report.item_report.as_ref().map_or(0, Vec::len);
+    check_size("report.item_report", last, ITEM_REPORT_BYTES_MAX)?;
     check_size("report.key", report.key.len(), NAME_BYTES_MAX)
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
+use quorate_api::v1::run_report::State;
 use quorate_coordinator::{POOL_KIND, PoolView, Session, WorkItemId, WorkerUpdate};
 use quorate_types::Term;
 use quorate_types::limits::ITEM_REPORTS_PER_BATCH_MAX;
@@ -100,13 +101,21 @@ impl ItemReports {
     /// Only the first report of a run is looked up in the state.
     pub(super) fn keep(&mut self, pool: &PoolView, session: &Session, batch: v1::ItemReports) {
         for report in self.reports.update(self.source, &self.pool, batch.reports) {
-            let token = Some(report.token);
-            if let Some(work) = pool.work_of(&report.key)
-                && pool.owner_token(work) == token
-                && pool.token(session, work) == token
-            {
+            if let Some(work) = owned_work(pool, session, &report) {
                 self.added.insert(work, (report.key.clone(), report.token));
                 self.reports.add(self.source, &self.pool, report);
+            }
+        }
+    }
+
+    /// Takes the handler's last report out of the report that its run has ended.
+    pub(super) fn keep_last(&self, pool: &PoolView, session: &Session, run: &mut v1::RunReport) {
+        let has_ended = matches!(run.state(), State::Stopped | State::Failed);
+        if let Some(data) = run.item_report.take().filter(|_| has_ended) {
+            let (key, token) = (run.key.clone(), run.token);
+            let last = v1::ItemReport { key, token, data };
+            if owned_work(pool, session, &last).is_some() {
+                self.reports.add_last(&self.pool, pool.revision(), last);
             }
         }
     }
@@ -141,6 +150,12 @@ impl Drop for ItemReports {
             self.reports.remove(self.source, &self.pool, key, *token);
         }
     }
+}
+
+/// The report's item, if the session owns it with the report's token.
+fn owned_work(pool: &PoolView, session: &Session, report: &v1::ItemReport) -> Option<WorkItemId> {
+    let (work, token) = (pool.work_of(&report.key)?, Some(report.token));
+    (pool.owner_token(work) == token && pool.token(session, work) == token).then_some(work)
 }
 
 /// A worker whose reports need several batches may send them all within [`PAUSE`].

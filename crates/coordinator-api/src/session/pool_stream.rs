@@ -345,7 +345,7 @@ impl PoolStream {
                 joined.steps_before_request = STEPS_PER_KEEPALIVE;
                 Ok(Some(kept_alive))
             }
-            RequestKind::Report(report) => {
+            RequestKind::Report(mut report) => {
                 let pool = self.pool(id)?;
                 if joined.orders.take_confirmation(&pool, &report) {
                     return Ok(None);
@@ -356,6 +356,9 @@ impl PoolStream {
                 }
                 pool::check_report(&report).map_err(malformed)?;
                 joined.probes.on_report(&report);
+                joined
+                    .item_reports
+                    .keep_last(&pool, &joined.orders.session, &mut report);
                 if let Some(work) = joined.orders.on_report(&pool, report) {
                     // This fails only while the replica stops, which ends the stream.
                     let _ = self.context.replica().record_progress(worker, [work]);

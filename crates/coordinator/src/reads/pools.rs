@@ -4,6 +4,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use quorate_state::{Change, Page, PageRequest, Scope};
+use quorate_types::Revision;
 
 use crate::object_id::{LeaseId, WorkerId};
 use crate::pool::owner;
@@ -124,6 +125,11 @@ impl PoolView {
     /// An item by its key.
     pub fn item(&self, key: &str) -> Option<PoolItem> {
         ITEMS.get(&self.metadata.rows, key)
+    }
+
+    /// The revision at which an item was created or got its payload.
+    pub fn item_revision(&self, key: &str) -> Option<Revision> {
+        self.metadata.rows.mod_revision(&ITEMS.key(key))
     }
 
     /// The value of an item; empty if it has none.

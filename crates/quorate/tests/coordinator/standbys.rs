@@ -80,7 +80,7 @@ impl Worker {
             state: state.into(),
             key: key.into(),
             token,
-            error: String::new(),
+            ..Default::default()
         }));
         self.requests.send(v1::JoinPoolRequest { kind }).await.unwrap();
     }

@@ -176,6 +176,29 @@ async fn a_batch_beyond_a_limit_fails_the_stream() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_last_report_needs_the_owners_session_and_token_and_has_the_limit_of_any_report() {
+    let (coordinator, mut owner, token) = start(true).await;
+    let mut other = Worker::join(&coordinator, named("other"), true).await;
+    let mut watch = coordinator.leader().watch_reports("pool", "a");
+    let stop = |worker: &Worker, token, bytes| {
+        let stopped = v1::RunReport {
+            state: v1::run_report::State::Stopped.into(),
+            key: "a".into(),
+            token,
+            item_report: Some(vec![0; bytes]),
+            ..Default::default()
+        };
+        worker.requests.send(RequestKind::Report(stopped)).unwrap();
+    };
+    stop(&other, token, 1);
+    stop(&owner, token + 1, 1);
+    other.read().await.unwrap();
+    stop(&owner, token, 257);
+    assert_eq!(owner.read().await.unwrap_err().code(), Code::InvalidArgument);
+    assert!(watch.next().await.unwrap()["a"].is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_owners_newest_stream_can_report_and_only_with_its_token() {
     let (coordinator, mut old, token) = start(true).await;
     old.send(vec![report(token + 1, b"wrong token")]);

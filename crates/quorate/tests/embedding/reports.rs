@@ -142,6 +142,61 @@ async fn a_former_owner_is_not_heard_while_its_handler_lingers() {
     }
 }
 
+/// Reports "first", and "last" once it is cancelled. It fails instead if its value is set.
+async fn report_twice(item: Item) -> Result<(), HandlerError> {
+    item.report("first")?;
+    item.ready();
+    let (guard, ending) = (item.guard(), item.clone());
+    tokio::spawn(async move {
+        guard.cancelled().await;
+        ending.report("last").unwrap();
+    });
+    item.next_value(b"").await;
+    Err("failed".into())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_gets_an_owners_last_report_once_and_before_those_of_the_next_owner() {
+    for end in ["drain", "close", "fail"] {
+        let coordinator = TestCoordinator::start(|builder| builder).await.unwrap();
+        let (leader, client) = (coordinator.leader(), coordinator.client());
+        put_items(leader, &["a"]).await;
+        let old = Worker::pool(client, "pool", "old").start(report_twice);
+        let old = old.await.unwrap();
+        let first = all_report(leader, 1, "first")
+            .await
+            .remove("a")
+            .flatten()
+            .unwrap();
+        let _new = start_echo(client, "new").await;
+        let [mut slow, mut waiting, mut after_put] = [(); 3].map(|()| leader.watch_reports("pool", ""));
+        slow.next().await.unwrap();
+        match end {
+            "drain" => assert_eq!(old.drain(LONG).await.unwrap(), 0),
+            "close" => old.close().await.unwrap(),
+            _ => set_value(leader, "fail").await,
+        }
+        let present = if end == "fail" { "fail" } else { "" };
+        all_report(leader, 1, present).await;
+        let present = [("a", Some(present.as_bytes()))];
+
+        let last = soon(slow.next()).await.unwrap()["a"].clone().unwrap();
+        assert_eq!((last.token, &last.data[..]), (first.token, &b"last"[..]), "{end}");
+        assert_eq!(data(soon(slow.next()).await.unwrap()), present);
+        assert_eq!(data(waiting.wait_for(|_| true).await.unwrap()), present);
+
+        put_items(leader, &[]).await;
+        put_items(leader, &["a"]).await;
+        let reports = after_put.next().await.unwrap();
+        assert!(
+            reports
+                .values()
+                .flatten()
+                .all(|report| report.token > first.token)
+        );
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_value_restarts_nothing_and_reaches_a_later_owner() {
     let coordinator = TestCoordinator::start(|builder| builder).await.unwrap();

@@ -222,7 +222,8 @@ impl Keyspace {
         Self::from_parts(self.tag, revision, rows, History::restored(revision.next(), []))
     }
 
-    /// Makes [`Self::value`] and [`Self::scan`] read the tables of `scope`. Only for a copy that is never written.
+    /// Makes [`Self::value`], [`Self::mod_revision`] and [`Self::scan`] read the tables of `scope`. Only for a copy
+    /// that is never written.
     pub fn read_in(&mut self, scope: Scope) {
         self.scope = scope;
     }
@@ -230,6 +231,11 @@ impl Keyspace {
     /// The value of a key.
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
         self.rows.value(&self.scope.stored(key))
+    }
+
+    /// The revision of a key's last change.
+    pub fn mod_revision(&self, key: &[u8]) -> Option<Revision> {
+        Some(self.rows.row(&self.scope.stored(key))?.mod_revision)
     }
 
     /// Copies a row out of its page.
