@@ -69,7 +69,7 @@ func newStore(t *testing.T, endpoints []string) *store {
 	versioner := storage.APIObjectVersioner{}
 	inner, err := etcd3.New(client, compactor, s.codec,
 		func() runtime.Object { return &example.Pod{} }, func() runtime.Object { return &example.PodList{} },
-		"", keyPrefix, schema.GroupResource{Resource: "pods"},
+		suite.PodReverseKeyFunc("/pods", true), "", keyPrefix, schema.GroupResource{Resource: "pods"},
 		&s.transformer, leases, etcd3.NewDefaultDecoder(s.codec, versioner), versioner)
 	require.NoError(t, err)
 	t.Cleanup(inner.Close)
@@ -81,9 +81,20 @@ func (s *store) UpdatePrefixTransformer(modify suite.PrefixTransformerModifier) 
 	return s.transformer.replace(modify(suite.NewPrefixTransformer([]byte(valuePrefix), false)))
 }
 
-func (s *store) CorruptTransformer() (undo func()) {
-	rejectsAll := suite.NewPrefixTransformer([]byte("another prefix"), false)
-	return s.transformer.replace(etcd3.WithCorruptObjErrorHandlingTransformer(rejectsAll))
+func (s *store) UnderlyingStorage() storage.Interface {
+	return s.Interface
+}
+
+func (s *store) UpdateTransformer(modify suite.TransformerModifier) (undo func()) {
+	return s.transformer.replace(modify(s.prefixer))
+}
+
+// corruptionError returns the storage's own error for an object that it cannot read, whose type is private.
+func corruptionError(t *testing.T) error {
+	strict := etcd3.WithCorruptObjErrorHandlingTransformer(suite.NewPrefixTransformer([]byte(valuePrefix), false))
+	_, _, err := strict.TransformFromStorage(t.Context(), []byte("no prefix"), value.DefaultContext{})
+	require.Error(t, err)
+	return err
 }
 
 // compact returns when the storage has seen the compaction through its own watch.

@@ -40,14 +40,14 @@ func plain[S storage.Interface](run func(context.Context, *testing.T, S)) func(*
 }
 
 // The boolean arguments are Kubernetes' own for a storage without a watch cache. Only that cache passes
-// RunTestOptionalWatchBookmarksWithCorrectResourceVersion, the one test that is left out.
+// RunTestOptionalWatchBookmarksWithCorrectResourceVersion, which is left out. So are six tests of the API server's own
+// handling of objects and keys that it cannot decode.
 var tests = []struct {
 	name string
 	run  func(*testing.T, *store)
 }{
 	{"CreateWithTTL", plain(suite.RunTestCreateWithTTL)},
 	{"CreateWithKeyExist", plain(suite.RunTestCreateWithKeyExist)},
-	{"Get", plain(suite.RunTestGet)},
 	{"UnconditionalDelete", plain(suite.RunTestUnconditionalDelete)},
 	{"ConditionalDelete", plain(suite.RunTestConditionalDelete)},
 	{"DeleteWithSuggestion", plain(suite.RunTestDeleteWithSuggestion)},
@@ -75,7 +75,6 @@ var tests = []struct {
 	{"WatchError", plain(suite.RunTestWatchError)},
 	{"WatchContextCancel", plain(suite.RunTestWatchContextCancel)},
 	{"WatcherTimeout", plain(suite.RunTestWatcherTimeout)},
-	{"WatchDeleteEventObjectHaveLatestRV", plain(suite.RunTestWatchDeleteEventObjectHaveLatestRV)},
 	{"WatchInitializationSignal", plain(suite.RunTestWatchInitializationSignal)},
 	{"ClusterScopedWatch", plain(suite.RunTestClusterScopedWatch)},
 	{"NamespaceScopedWatch", plain(suite.RunTestNamespaceScopedWatch)},
@@ -86,6 +85,27 @@ var tests = []struct {
 	{"WatchErrorIsBlockingFurtherEvents", plain(suite.RunWatchErrorIsBlockingFurtherEvents)},
 	{"Create", func(t *testing.T, s *store) {
 		suite.RunTestCreate(t.Context(), t, s, s.checkStored)
+	}},
+	{"Get", func(t *testing.T, s *store) {
+		suite.RunTestGet(t.Context(), t, s, s.raiseRevision)
+	}},
+	{"OptimisticConcurrency", func(t *testing.T, s *store) {
+		suite.RunTestOptimisticConcurrency(t.Context(), t, s, false, s.lists)
+	}},
+	{"DeleteOnce", func(t *testing.T, s *store) {
+		suite.RunTestDeleteOnce(t.Context(), t, s, "", s.codec)
+	}},
+	{"UpdateOnce", func(t *testing.T, s *store) {
+		suite.RunTestUpdateOnce(t.Context(), t, s, "", s.codec)
+	}},
+	{"WatchDeleteEventObjectHaveLatestRV", func(t *testing.T, s *store) {
+		suite.RunTestWatchDeleteEventObjectHaveLatestRV(t.Context(), t, s, true, false, nil)
+	}},
+	{"WatchMultiKeyTransaction", func(t *testing.T, s *store) {
+		suite.RunTestWatchMultiKeyTransaction(t.Context(), t, s, s.client.Client)
+	}},
+	{"WatchResync", func(t *testing.T, s *store) {
+		suite.RunTestWatchResync(t.Context(), t, s, false, false, s.compact, nil, nil)
 	}},
 	{"List", func(t *testing.T, s *store) {
 		suite.RunTestList(t.Context(), t, s, s.compact, false, s.lists)
@@ -126,7 +146,7 @@ var tests = []struct {
 	}},
 	{"WatchWithUnsafeDelete", func(t *testing.T, s *store) {
 		gates.SetFeatureGateDuringTest(t, feature.DefaultFeatureGate, features.AllowUnsafeMalformedObjectDeletion, true)
-		suite.RunTestWatchWithUnsafeDelete(t.Context(), t, s)
+		suite.RunTestWatchWithUnsafeDelete(t.Context(), t, s, corruptionError(t))
 	}},
 	{"ProgressNotify", func(t *testing.T, s *store) {
 		suite.RunOptionalTestProgressNotify(t.Context(), t, s, s.raiseRevision)
