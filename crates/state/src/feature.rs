@@ -96,9 +96,6 @@ pub const OWNER_CHECKS_AND_VALUES: u32 = 15;
 /// An item that fails after it was ready is retried within a second, however long that goes on.
 pub const QUICK_RETRIES: u32 = 15;
 
-/// Changes no command. No earlier release opens the directory any more, so the log may end with padding.
-pub const PADDED_LOG: u32 = 15;
-
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
 pub const FEATURE_LEVEL_MIN: u32 = 15;
 

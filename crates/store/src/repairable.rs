@@ -229,10 +229,6 @@ impl Store for RepairableStore {
         self.current().store.space_measurements()
     }
 
-    fn allow_padding(&self) {
-        self.current().store.allow_padding();
-    }
-
     fn repair(&self) -> Option<&dyn Repair> {
         Some(self)
     }

@@ -188,10 +188,6 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
-    /// Lets the log end with padding, which saves flushes. Releases before 0.10.0 take it for damage.
-    #[doc(hidden)]
-    fn allow_padding(&self) {}
-
     /// The repairs at startup, if this store supports them.
     #[doc(hidden)]
     fn repair(&self) -> Option<&dyn Repair> {

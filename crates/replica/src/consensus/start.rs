@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use quorate_host::{Clock, Network};
-use quorate_state::feature::PADDED_LOG;
 use quorate_store::Store;
 use quorate_types::{Incarnation, Index, Member};
 use tokio::sync::{mpsc, watch};
@@ -199,24 +198,7 @@ impl ConsensusSetup<'_> {
                 .run_until_cancelled_owned(disk_monitor)
                 .map(drop),
         );
-        self.start_padding();
         Ok(consensus)
-    }
-
-    /// Pads the log once no earlier release can open the directory anyway.
-    fn start_padding(&self) {
-        let (store, mut level) = (
-            Arc::clone(self.store),
-            self.applied_state.subscribe_feature_level(),
-        );
-        let padding = async move {
-            if level.wait_for(|level| *level >= PADDED_LOG).await.is_ok() {
-                store.allow_padding();
-            }
-        };
-        let stop = self.tasks.stop_token();
-        self.tasks
-            .spawn(stop.run_until_cancelled_owned(padding).map(drop));
     }
 
     fn health_table(&self, raft: Raft, disk: Arc<DiskGauge>) -> HealthTable {

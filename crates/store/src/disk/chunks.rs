@@ -92,7 +92,6 @@ pub(super) struct SharedChunks {
     durable: Mutex<Vec<Chunk>>,
     /// Makes the next flush begin a new chunk.
     pub(super) wants_new_chunk: AtomicBool,
-    pub(super) may_pad: AtomicBool,
 }
 
 impl SharedChunks {
@@ -147,7 +146,6 @@ impl ChunkFiles {
             shared: Arc::new(SharedChunks {
                 durable: Mutex::new(chunks),
                 wants_new_chunk: AtomicBool::new(false),
-                may_pad: AtomicBool::new(false),
             }),
         })
     }
@@ -188,7 +186,7 @@ impl ChunkFiles {
         };
         (self.wait_for_directory)()?;
         let end = self.end_offset();
-        if !self.buffer.is_empty() && self.shared.may_pad.load(Ordering::Relaxed) {
+        if !self.buffer.is_empty() {
             let in_chunk = |offset: u64| (offset - start) as usize;
             padding::pad(&mut self.buffer, in_chunk(self.written), in_chunk(self.padded));
         }

@@ -6,7 +6,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
@@ -317,10 +316,6 @@ impl Store for DiskStore {
 
     fn fault(&self) -> watch::Receiver<Option<Arc<StoreFault>>> {
         self.log_queue.fault()
-    }
-
-    fn allow_padding(&self) {
-        self.scrub.chunks.may_pad.store(true, Ordering::Relaxed);
     }
 
     fn scrub(&self) -> Option<&dyn Scrub> {

@@ -1,5 +1,5 @@
-//! Releases 0.1.0 and 0.2.0 keep their log with the `raft-log` crate. The store must write the same files, so
-//! that each can continue the other's log.
+//! Releases 0.1.0 and 0.2.0 keep their log with the `raft-log` crate. A closed store must have written the same
+//! files, and must continue that crate's log.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -220,7 +220,12 @@ async fn compare(steps: Vec<Step>) {
         if matches!(step, Step::SwapFiles) {
             let before = (store.log_state(), read_all(&store).await);
             store.close().await;
+            flush(&mut old_log);
             drop(old_log);
+            assert!(
+                chunks(&ours) == chunks(&theirs),
+                "the files differ after step {term}"
+            );
             for (from, to) in [(&ours, &aside), (&theirs, &ours), (&aside, &theirs)] {
                 fs::rename(from, to).unwrap();
             }
@@ -231,10 +236,6 @@ async fn compare(steps: Vec<Step>) {
             assert_eq!(read, before.1.iter().map(encoded).collect::<Vec<_>>());
         }
         flush(&mut old_log);
-        assert!(
-            chunks(&ours) == chunks(&theirs),
-            "the files differ after step {term}"
-        );
         assert_eq!(store.stats().log_bytes, old_log.on_disk_size());
     }
     store.close().await;

@@ -24,7 +24,7 @@ async fn three_writes(dir: &Path) -> (PathBuf, usize) {
     save_vote(&store, vote(1, true)).await.unwrap();
     let (chunk, mut start) = (files(&dir.join("log"), ".wal").remove(0), 0);
     for index in 0..3 {
-        start = fs::read(&chunk).unwrap().len();
+        start = store.stats().log_bytes as usize;
         store.save_committed(store.log_state().last);
         append(
             &store,
@@ -167,14 +167,14 @@ async fn salvage_does_not_join_the_logs_of_two_leaders_across_a_lost_truncation(
     let dir = populated_dir(None).await;
     let store = open(dir.path()).await.unwrap();
     let chunk = files(&dir.path().join("log"), ".wal").pop().unwrap();
-    let from = fs::read(&chunk).unwrap().len();
+    let (length, log_bytes) = (fs::read(&chunk).unwrap().len(), store.stats().log_bytes);
     truncate(&store, Some(pos(1, 38))).await.unwrap();
     append(&store, entries(2, 39..40)).await.unwrap();
-    let to = fs::read(&chunk).unwrap().len();
+    let written = (store.stats().log_bytes - log_bytes) as usize;
     append(&store, entries(2, 40..42)).await.unwrap();
     store.close().await;
     let mut bytes = fs::read(&chunk).unwrap();
-    bytes[from..to].fill(9);
+    bytes[length..length + written].fill(9);
     fs::write(chunk, bytes).unwrap();
     assert_eq!(
         OfflineDirectory::salvage(dir.path()).unwrap().contents().log.last,

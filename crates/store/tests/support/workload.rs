@@ -53,7 +53,6 @@ pub async fn run_workload(
     store: &Arc<dyn Store>,
     acknowledge: impl Fn(WriteKind, u64) + Clone + Send + 'static,
 ) -> Result<(), StoreError> {
-    store.allow_padding();
     // Several writes are in flight at once, so batches vary in size.
     let in_flight = Arc::new(Semaphore::new(8));
     let callback = |kind, number, permit| -> WriteCallback {

@@ -232,9 +232,8 @@ async fn a_lost_sector_before_intact_ones_is_damage_even_in_the_last_batch() {
     durable(|done| store.append(entries(1, 40..80), done)).await;
     let log = dir.path().join("log");
     let path = list_chunks(&log).unwrap().remove(0).path;
-    // The store is still open, so this is the file that a crash would leave.
-    let intact = fs::read(&path).unwrap();
     store.close().await;
+    let intact = fs::read(&path).unwrap();
     assert!(intact.len() > 8 * 512);
     for from in (0..intact.len() - 512).step_by(512) {
         let mut bytes = intact.clone();

@@ -308,9 +308,6 @@ async fn only_the_last_chunk_of_an_open_store_has_padding() {
     let has_padding = || inspect(&log, true, 0).unwrap().unfinished.is_some();
     let store = DiskStore::open(root, options).await.unwrap();
     append(&store, 0).await;
-    assert!(!has_padding(), "earlier releases must be able to read the log");
-
-    store.allow_padding();
     let mut lengths = Vec::new();
     for index in 1..300 {
         append(&store, index).await;
@@ -330,6 +327,7 @@ async fn only_the_last_chunk_of_an_open_store_has_padding() {
     fs::write(&path, as_after_a_crash).unwrap();
     let store = DiskStore::open(root, options).await.unwrap();
     append(&store, 300).await;
-    assert_eq!(store.log_state().last, Some(pos(1, 300)));
-    assert!(!has_padding());
+    store.close().await;
+    let scan = inspect(&log, true, 0).unwrap();
+    assert_eq!((scan.view.state().last, scan.unfinished), (Some(pos(1, 300)), None));
 }
