@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_types::{Incarnation, Position};
+use rustix::fs::{StatVfs, statvfs};
 
 use crate::identity::Identity;
 
@@ -38,7 +39,7 @@ impl StoreFault {
         };
         Self {
             message,
-            cause: Some(cause),
+            cause: Some(name_missing_inodes(path, cause)),
         }
     }
 
@@ -364,7 +365,7 @@ impl OpenError {
     pub(crate) fn io(doing: &'static str, path: &Path, cause: io::Error) -> Self {
         let path = path.to_owned();
         if is_full(&cause) {
-            let free_bytes = free_bytes(&path);
+            let (free_bytes, cause) = (free_bytes(&path), name_missing_inodes(&path, cause));
             return Self::NoSpace {
                 path,
                 free_bytes,
@@ -396,11 +397,25 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Free bytes on the file system of `path`, or of its nearest existing ancestor. Returns 0 if unknown.
+/// The operating system reports a lack of inodes as a lack of space, which misleads on a volume with free bytes.
+fn name_missing_inodes(path: &Path, cause: io::Error) -> io::Error {
+    match is_full(&cause) && file_system_of(path).is_some_and(|fs| fs.f_files > 0 && fs.f_favail == 0) {
+        true => io::Error::new(
+            cause.kind(),
+            "the volume has no free inodes; remove other files there",
+        ),
+        false => cause,
+    }
+}
+
+/// Free bytes on the file system of `path`. Returns 0 if unknown.
 pub(crate) fn free_bytes(path: &Path) -> u64 {
-    path.ancestors()
-        .find_map(|path| rustix::fs::statvfs(path).ok())
-        .map_or(0, |fs| fs.f_bavail.saturating_mul(fs.f_frsize))
+    file_system_of(path).map_or(0, |fs| fs.f_bavail.saturating_mul(fs.f_frsize))
+}
+
+/// The file system of `path`, or of its nearest existing ancestor.
+fn file_system_of(path: &Path) -> Option<StatVfs> {
+    path.ancestors().find_map(|path| statvfs(path).ok())
 }
 
 #[cfg(test)]

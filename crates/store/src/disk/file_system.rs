@@ -1,4 +1,4 @@
-//! Asks the file system of a data directory about its space.
+//! Reads the free space and the free inodes of a data directory's file system.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -15,10 +15,17 @@ const INODES_MIN: u64 = 8;
 pub(super) struct VolumeSize {
     pub(super) bytes: u64,
     pub(super) free: u64,
-    pub(super) lacks_inodes: bool,
+    /// `None` if the file system has no limit, as btrfs.
+    pub(super) free_inodes: Option<u64>,
 }
 
-/// It holds an open directory, so that no call needs a file descriptor.
+impl VolumeSize {
+    pub(super) fn lacks_inodes(&self) -> bool {
+        self.free_inodes.is_some_and(|free| free < INODES_MIN)
+    }
+}
+
+/// A file system, held through an open directory, so that no call needs a new file descriptor.
 pub(super) struct FileSystem(File);
 
 impl FileSystem {
@@ -32,13 +39,14 @@ impl FileSystem {
         Some(VolumeSize {
             bytes: found.f_blocks.saturating_mul(found.f_frsize),
             free: found.f_bavail.saturating_mul(found.f_frsize),
-            // btrfs has no limit, and reports 0 of 0.
-            lacks_inodes: found.f_files > 0 && found.f_favail < INODES_MIN,
+            free_inodes: (found.f_files > 0).then_some(found.f_favail),
         })
     }
 
-    /// Makes [`Self::size`] show the space of deleted files, which btrfs otherwise does half a minute later. No write
-    /// relies on this, and an error stays for the next sync of the file that it concerns.
+    /// Makes [`Self::size`] show the space of deleted files, which btrfs otherwise does half a minute later.
+    ///
+    /// An error can be ignored: no write relies on this sync, and the kernel reports the error again to the next sync
+    /// of the affected file.
     pub(super) fn sync(&self) {
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::syncfs(&self.0);

@@ -1,8 +1,17 @@
-//! The reserve: files that only hold disk space and inodes. The store gives them up when the volume is full, and takes
-//! them back when there is room. They have no contents, so nothing here needs to survive a crash.
+//! The reserve: disk space and inodes that the store holds for the time when its volume is full.
 //!
-//! The files are many and small, because btrfs frees an extent only when all of it is unused. `RESERVE` is the first,
-//! and goes last. It is enough for an opening, also by a release that knows only that file. The others are in `RESERVE.d`.
+//! The reserve is a set of files with allocated blocks and no contents, so nothing here needs to survive a crash. When a
+//! write finds no room, the store *releases* a part of the reserve and repeats the write. It releases only what that
+//! write needs, because the program that has filled the volume would take the rest. Once there is room again, the store
+//! *refills* the reserve.
+//!
+//! The reserve must not cause a shortage itself. So it grows only while the volume keeps as many free bytes and free
+//! inodes as the reserve holds. Only bytes that it has released are taken back on a fuller volume.
+//!
+//! ```text
+//! RESERVE       2 MiB, enough to open the directory; created first and released last
+//! RESERVE.d/N   256 KiB each; small, because btrfs frees an extent only when all of it is unused
+//! ```
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,7 +34,9 @@ pub(super) const RESERVE_DIR: &str = "RESERVE.d";
 /// Enough for `IDENTITY` and sled, which writes whole segments of 512 KiB. It is also the size of `RESERVE`.
 const METADATA_BYTES: u64 = 2 * 1024 * 1024;
 const SMALL_FILE_BYTES: u64 = 256 * 1024;
-/// The file system's own records of a write.
+/// The reserve leaves at least this many inodes free, for the files that a replica creates while it starts and runs.
+const FREE_INODES_MIN: u64 = 32;
+/// The space that the file system needs for its own metadata during a write.
 const OVERHEAD_BYTES: u64 = 128 * 1024;
 /// Released space stays free for this long, so that the write that needs it can take it.
 const REFILL_PAUSE: Duration = Duration::from_secs(1);
@@ -42,7 +53,7 @@ struct State {
     /// The space that each file holds, by its number. `RESERVE` has the number 0.
     files: BTreeMap<u64, u64>,
     released_at: Option<Instant>,
-    /// The most that the reserve has held.
+    /// The most that the reserve has held. A refill returns to this size even on a nearly full volume.
     bytes_max: u64,
     /// The file system allocates no space ahead of a write, as on ZFS.
     is_unsupported: bool,
@@ -55,7 +66,8 @@ impl State {
 }
 
 impl Reserve {
-    /// Finds the files, and releases what the opening of a directory on a full volume needs. Call it under the lock.
+    /// Finds the reserve's files. On a full volume, releases enough of them to open the data directory, which the
+    /// caller must have locked.
     pub(super) fn open(root: &Path) -> io::Result<Self> {
         let reserve = Self {
             root: root.to_owned(),
@@ -69,16 +81,17 @@ impl Reserve {
             reserve.split_first_file(&mut state);
         }
         drop(state);
-        if reserve.file_system.size().is_some_and(|size| size.lacks_inodes) {
+        if reserve.file_system.size().is_some_and(|size| size.lacks_inodes()) {
             reserve.release_files(METADATA_BYTES);
         }
         reserve.make_room_for_metadata();
-        // The first refill takes back what the opening has not used.
+        // No pause: the first refill comes after the opening, and takes back the space that it has not used.
         reserve.state.lock().released_at = None;
         Ok(reserve)
     }
 
-    /// Only an opening does this, so that a running store creates nothing in a directory that was emptied.
+    /// Creates `RESERVE.d`. Only an opening calls this, so that a running store creates nothing in a data directory
+    /// that an operator has emptied.
     pub(super) fn create_directory(&self) {
         if let Err(error) = permissions::create_directory(&self.root.join(RESERVE_DIR)) {
             tracing::warn!(%error, "could not create the directory for the reserve of disk space");
@@ -100,7 +113,8 @@ impl Reserve {
         numbers.chain([0]).filter_map(found).collect()
     }
 
-    /// An earlier release has the whole reserve in `RESERVE`. Its space is taken back before another program gets it.
+    /// Replaces the one large `RESERVE` of an earlier release with small files, at once, so that no other program takes
+    /// its space.
     fn split_first_file(&self, state: &mut State) {
         state.files.remove(&0);
         let _ = fs::remove_file(self.path(0));
@@ -109,7 +123,7 @@ impl Reserve {
         let size = self.file_system.size().unwrap_or_default();
         let available = (state.bytes() + size.free).saturating_sub(METADATA_BYTES + 2 * OVERHEAD_BYTES);
         let wanted = available.min(state.bytes_max).min(disk_reserve(size.bytes));
-        // The first refill repeats what fails here.
+        // If this fails, the first refill tries again.
         let _ = self.grow(state, wanted);
     }
 
@@ -117,7 +131,7 @@ impl Reserve {
         self.state.lock().bytes()
     }
 
-    /// Releases what the volume lacks for a write of the metadata.
+    /// Releases files until the volume has room for a write to `IDENTITY` and sled.
     pub(super) fn make_room_for_metadata(&self) {
         let free = self.file_system.size().map_or(u64::MAX, |size| size.free);
         let missing = (METADATA_BYTES + OVERHEAD_BYTES).saturating_sub(free);
@@ -127,8 +141,8 @@ impl Reserve {
         }
     }
 
-    /// Releases about `bytes`, and returns whether it had any. It keeps the rest from the program that fills the
-    /// volume. Less than a file frees nothing on btrfs, so the caller asks for more until its write succeeds.
+    /// Releases about `bytes`. Returns false if the reserve is empty. On btrfs, a part of a file frees nothing, so the
+    /// caller must release more until its write succeeds.
     pub(super) fn release(&self, bytes: u64) -> bool {
         self.shrink_last_file(bytes) || self.release_files(bytes)
     }
@@ -153,14 +167,14 @@ impl Reserve {
         has_shrunk
     }
 
-    /// Removes whole files, and at least one, until they add up to `bytes`. Returns whether it had any.
+    /// Removes whole files, and at least one, until they add up to `bytes`. Returns false if the reserve is empty.
     pub(super) fn release_files(&self, bytes: u64) -> bool {
         let mut state = self.state.lock();
         state.released_at = Some(Instant::now());
         let (mut released, mut last_removed) = (0, None);
         while let Some((number, held)) = state.files.pop_last() {
             let path = self.path(number);
-            // After a failure, the caller asks again, and gets the next file.
+            // If this fails, the caller's write fails again, and the caller releases the next file.
             let _ = fs::remove_file(&path);
             (released, last_removed) = (released + held, Some(path));
             if released >= bytes {
@@ -173,9 +187,8 @@ impl Reserve {
         last_removed.is_some()
     }
 
-    /// Grows the reserve to its full size. It takes back what it has released, and beyond that leaves as much free as
-    /// it holds. Returns whether space was denied, as by a quota that `df` does not show. `None` if it is too soon
-    /// after a release.
+    /// Grows the reserve as far as the volume allows. Returns whether the volume denied space that it reports as free,
+    /// as under a user's quota. Returns `None` during the pause after a release.
     pub(super) fn refill(&self) -> Option<bool> {
         let mut state = self.state.lock();
         if state.released_at.is_some_and(|at| at.elapsed() < REFILL_PAUSE) {
@@ -195,7 +208,14 @@ impl Reserve {
         Some(self.grow(&mut state, wanted).is_err_and(|error| is_full(&error)))
     }
 
-    /// Fails only if an allocation does. A file that cannot be created shows nothing about the free space.
+    /// Whether the volume can spare an inode for another file of the reserve.
+    fn may_add_file(&self, state: &State) -> bool {
+        let free = self.file_system.size().and_then(|size| size.free_inodes);
+        free.is_none_or(|free| free > FREE_INODES_MIN.max(state.files.len() as u64))
+    }
+
+    /// Grows the reserve to `wanted` bytes. Only a failed allocation is an error, because the caller takes an error for
+    /// a full volume, and the creation of a file can fail for other reasons.
     fn grow(&self, state: &mut State, wanted: u64) -> io::Result<()> {
         if state.is_unsupported || state.bytes() >= wanted || !self.root.join(RESERVE_DIR).is_dir() {
             return Ok(());
@@ -214,6 +234,9 @@ impl Reserve {
             let bytes = whole.min(held + missing);
             if bytes <= held {
                 continue;
+            }
+            if !state.files.contains_key(&number) && !self.may_add_file(state) {
+                break;
             }
             let Ok(file) = permissions::open_or_create(&self.path(number)) else {
                 break;

@@ -1,7 +1,11 @@
 //! Keeps a running store alive on a full volume, and measures the free space for its replica.
 //!
-//! The log may use the whole [reserve](super::reserve), and then waits as for a stalled disk. A snapshot must leave half
-//! of the reserve to the log, and fails otherwise. So a small snapshot, which frees the log, still fits on a full volume.
+//! The log and the snapshots write through [`Space`], which releases parts of the [reserve](super::reserve) when the
+//! volume has no room. The log may use the whole reserve, and then waits as for a stalled disk. A snapshot never waits:
+//! it must leave a part of the reserve to the log, and fails otherwise. So a small snapshot, after which the log can be
+//! purged, still fits on a full volume.
+//!
+//! A background thread refills the reserve, and measures the volume five times a second.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -25,12 +29,14 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A write also needs its partial blocks, and the file system's own records.
 const WRITE_OVERHEAD_BYTES: u64 = 16 * 1024;
-/// The most files of the reserve that go for one new file. XFS needs free blocks for it, too.
+/// The most files that the reserve releases for one new file. One may not be enough, because XFS also needs free blocks
+/// for an inode.
 const RELEASES_FOR_A_FILE_MAX: usize = 4;
 /// A leader offers a rejected snapshot again well within this time.
 const REJECTION_TTL: Duration = Duration::from_secs(10);
 
-/// The default has no reserve, and passes every error on: a command such as a restore must fail, not wait.
+/// The store's access to its volume's space. The default has no reserve, and passes every error on, because a command
+/// such as a restore must fail instead of waiting.
 #[derive(Clone, Default)]
 pub(super) struct Space(Option<Arc<Shared>>);
 
@@ -147,9 +153,10 @@ impl Space {
     pub(super) fn write_snapshot(&self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
         let end = offset + bytes.len() as u64;
         self.check_snapshot_fits(file, end)?;
-        // After a denial, the volume has no room, whatever it reports.
+        // The volume has just denied a write, so its reported free space counts as 0.
         let release = |shared: &Shared| {
-            // Release no more than is needed: the rest may not show as free, as among ext4's blocks for root.
+            // Release no more than is needed. A surplus can fall into ext4's blocks for root, from which the reserve
+            // cannot take it back.
             let missing = end.saturating_sub(allocated(file)) + WRITE_OVERHEAD_BYTES;
             shared.fits(file, end, 0) && shared.reserve.release(missing)
         };
@@ -192,7 +199,7 @@ impl Space {
         StoreStats {
             volume_bytes: usage.volume.bytes,
             free_bytes: usage.volume.free,
-            lacks_inodes: usage.volume.lacks_inodes,
+            lacks_inodes: usage.volume.lacks_inodes(),
             reserve_bytes: usage.reserve,
             log_allocated_bytes: usage.log,
             has_unfinished_snapshot: usage.unfinished_snapshots.is_some(),

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::{DiskOptions, DiskStore, Store, StoreError};
+use quorate_types::format_error_chain;
 use quorate_wait::Wait;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -30,6 +31,7 @@ pub(crate) const TESTS: &[Test] = &[
         run(snapshots())
     }),
     ("the_log_and_snapshots_go_on_without_inodes", || run(no_inodes())),
+    ("the_reserve_leaves_inodes_free", || run(few_inodes())),
     ("a_deleted_snapshot_counts_until_it_is_closed", || {
         run(deleted_snapshot())
     }),
@@ -260,6 +262,34 @@ async fn no_inodes() {
     let store = open(&device).await;
     assert_entries(&store, 500).await;
     store.close().await;
+}
+
+async fn few_inodes() {
+    // The whole reserve of this volume has 25 files.
+    let device = LoopDevice::format("ext4", 128, &["-N", "256"]).unwrap();
+    let free_inodes = || statvfs(device.path()).unwrap().f_favail;
+    let mut others = Vec::new();
+    while free_inodes() > 0 {
+        others.push(device.path().join(format!("other-{}", others.len())));
+        File::create(others.last().unwrap()).unwrap();
+    }
+    let opened = DiskStore::open(&device.path().join("data"), DiskOptions::default()).await;
+    let error = format_error_chain(&opened.map(drop).unwrap_err());
+    assert!(error.contains("no free inodes"), "{error}");
+
+    for (freed, is_whole) in [(25, false), (30, false), (50, true)] {
+        for other in others.drain(..freed) {
+            fs::remove_file(other).unwrap();
+        }
+        let store = open(&device).await;
+        assert!(free_inodes() >= 10, "{} inodes are left", free_inodes());
+        assert_eq!(
+            reserve_bytes(&device) > 7 << 20,
+            is_whole,
+            "after {freed} more inodes"
+        );
+        store.close().await;
+    }
 }
 
 async fn deleted_snapshot() {
