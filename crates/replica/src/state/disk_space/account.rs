@@ -1,62 +1,82 @@
-//! The account of a replica's disk space, from which every decision about that space follows. A pure function.
+//! Decides from one measurement of the disk whether the replica warns, slows its log down, or writes a snapshot. No I/O.
 //!
-//! Only a new snapshot frees the log, and it must fit beside the old one. So the account has three figures:
+//! # The model
 //!
-//! | Figure | Is | Decides |
+//! A replica's volume holds a snapshot, and a log that grows with every write. To free the log, the replica must write
+//! the *next snapshot* beside the old one. Only then can it delete the old one and purge the log; the whole step is a
+//! *reclaim*. So the log must never take the space that the next snapshot needs.
+//!
+//! ```text
+//! | other files | reserve | snapshot | log | next snapshot | spare |
+//!                         |<--- stored --->|<-------- room ------->|
+//!                         |<--------------- capacity ------------->|
+//! ```
+//!
+//! | Figure | Meaning | Decides |
 //! |---|---|---|
-//! | Capacity | The free space, plus all that the log and the snapshots take | Whether to warn, and whether the replica is short |
-//! | Spare | The free space that the running or next snapshot does not need | How far the log may grow |
-//! | Gain | What a new snapshot would free | Whether to write one ahead of time |
+//! | Capacity | All space that the replica uses or can use, without its reserve | Whether the volume is *low* or *short* |
+//! | Spare | The free space that the next snapshot does not need | How far the log may grow |
+//! | Gain | What a reclaim would free: the stored bytes minus the next snapshot | Whether to reclaim now |
 //!
-//! The replica's own writes and purges do not change the capacity. So space that it can free raises no alarm, however
-//! fast the clients write: the log waits instead, before it takes the snapshot's room.
+//! The thresholds are in *margins* of 16 MiB, or less on a small volume; see [`disk_margin`].
+//!
+//! - A volume is **low** if its capacity is below three snapshots and eight margins. The replica warns.
+//! - A volume is **short** if its capacity is below two snapshots and one margin, or if a snapshot that the replica
+//!   needs does not fit now. The replica declines to lead, and a cluster without a majority that has room rejects new data.
+//!
+//! The log's growth and its purge only move bytes within the capacity. So fast writes alone raise no alarm: they wait
+//! for a reclaim instead.
 
 use quorate_store::StoreStats;
 use quorate_store::limits::{disk_margin, disk_reserve, snapshot_bytes_max};
 
-/// These margins are the room for the log to grow between two ordinary snapshots.
+/// The margins that the log needs to grow between two regular snapshots.
 const LOG_MARGINS: i128 = 8;
-/// A byte of log takes up to this much of the spare space. It can add two bytes to the next snapshot, as a row and as
-/// a change, and a file system can allocate ahead of the log.
+/// The bytes of spare space that one byte of log can take: one in the log, two in the next snapshot (as a row and in
+/// the history), and one that the file system allocates ahead of the log.
 const LOG_BYTE_COST: i128 = 4;
 
-/// One measurement, in bytes.
+/// One measurement of the volume and of the state, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskAccount {
     pub(crate) store: StoreStats,
     /// The estimated size of a snapshot of the current state.
     pub(crate) next_snapshot: u64,
-    /// That of the snapshot that is being written, or 0. It is the larger one if the state has shrunk since.
+    /// The estimated size of the snapshot that is being written, or 0. It exceeds `next_snapshot` if the state has
+    /// shrunk since it began.
     pub(crate) running_snapshot: u64,
 }
 
-/// What the replica can do about its log.
+/// Whether the replica can begin a reclaim now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reclaim {
     Possible,
-    /// It is writing a snapshot, or purging the log after one.
+    /// The replica is writing a snapshot, or purging the log after one.
     Running,
-    /// It has applied nothing since the last purge, or is receiving a snapshot.
+    /// The replica has applied nothing since the last purge, or is receiving a snapshot.
     Pointless,
-    /// The last attempt has failed a moment ago.
+    /// The last reclaim has failed, and the pause before the next one has not ended.
     Failed,
 }
 
+/// The state of the volume, as the status and the other replicas see it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DiskVerdict {
     pub(crate) free: u64,
     /// The free space below which the replica warns.
     pub(crate) needed: u64,
     pub(crate) is_low: bool,
-    /// No snapshot can make room, so this replica should not lead, and counts against new data.
+    /// No reclaim can make room. The replica declines to lead, and counts towards the cluster's disk alarm.
     pub(crate) is_short: bool,
     pub(crate) lacks_inodes: bool,
-    /// The share of the data whose deletion would end the shortage, or else the warning.
+    /// The share of the data that the operator must delete to end the shortage, or the warning if the volume is only
+    /// low. `None` if deleting cannot help.
     excess_percent: Option<u8>,
-    /// The last measurement was worse than this verdict. It may have missed a file that was being deleted, so it
-    /// counts only if the next one agrees.
+    /// The last measurement was worse than this verdict. While a file is being deleted, its space is neither used nor
+    /// free, so a worse result counts only if the next measurement confirms it.
     is_doubtful: bool,
-    /// The replica has been short, and has not returned the space of deleted data since.
+    /// The volume has been short, and no reclaim has ended the warning since. The replica then reclaims even with
+    /// enough room, so that the operator gets back the space of the data that was deleted.
     was_short: bool,
 }
 
@@ -64,7 +84,7 @@ pub(crate) struct DiskVerdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskPlan {
     pub(crate) verdict: DiskVerdict,
-    /// The bytes that may be added to the log. A write goes ahead if any are left.
+    /// The bytes that may be added to the log. A write of any size proceeds while this is above 0.
     pub(crate) log_allowance: u64,
     /// Whether to end the transfers that keep deleted snapshots open.
     pub(crate) ends_transfers: bool,
@@ -81,7 +101,8 @@ impl DiskAccount {
         self.next_snapshot.into()
     }
 
-    /// The room for a snapshot: the free space once the reserve is whole, and what a running one has taken of it.
+    /// The space for the next snapshot: the free space after a refill of the reserve, plus what an unfinished snapshot
+    /// has already taken.
     fn room(&self) -> i128 {
         let store = &self.store;
         i128::from(store.free_bytes) + i128::from(store.unfinished_snapshot_bytes + store.reserve_bytes)
@@ -93,6 +114,7 @@ impl DiskAccount {
         (self.store.log_allocated_bytes + self.store.snapshot_bytes).into()
     }
 
+    /// Old snapshots that keep their space because a transfer to a peer has them open.
     fn deleted(&self) -> i128 {
         self.store.deleted_snapshot_bytes.into()
     }
@@ -106,17 +128,17 @@ impl DiskAccount {
         self.room() - self.next().max(self.running_snapshot.into()) - self.margin() / 2
     }
 
-    /// Decides everything, given the verdict `before` this measurement.
+    /// Returns the plan for this measurement. `before` is the verdict of the previous one.
     pub(crate) fn plan(&self, before: DiskVerdict, reclaim: Reclaim) -> DiskPlan {
         let verdict = self.verdict(before, reclaim);
         let may_act = reclaim != Reclaim::Running && !verdict.is_doubtful;
         let gain = self.stored() - self.next();
         let is_due = |gain| may_act && self.is_worth_a_snapshot(gain, verdict.was_short);
         let log_allowance = match (verdict.is_short, reclaim) {
-            // Waiting would not help, and deletes must go on.
+            // No reclaim would end the wait, and the deletes that end the shortage need the log.
             (true, _) => u64::MAX,
             (false, Reclaim::Running) => self.log_allowance(),
-            // One write goes ahead in any case, so that the cluster makes progress.
+            // No reclaim is running that would end a wait, so each measurement lets at least one write through.
             (false, _) => self.log_allowance().max(1),
         };
         DiskPlan {
@@ -133,14 +155,17 @@ impl DiskAccount {
         to_bytes((self.spare() - self.store.queue_bytes as i128) / LOG_BYTE_COST)
     }
 
-    /// A snapshot rewrites the whole state, so it waits for a gain in proportion. But it begins before the log has
-    /// taken half of the spare space, because the log grows on while it is written.
+    /// Whether to reclaim ahead of the regular snapshots, which a volume with plenty of room never needs.
+    ///
+    /// A snapshot rewrites the whole state, so it should gain a quarter of its size. But it begins once the gain exceeds
+    /// the spare space, because the log keeps growing while the snapshot is written.
     fn is_worth_a_snapshot(&self, gain: i128, was_short: bool) -> bool {
         let is_tight = was_short || self.room() < 2 * self.next() + LOG_MARGINS * self.margin();
         let in_proportion = self.margin().max(self.next() / 4);
         is_tight && gain > self.spare().clamp(self.margin() / 4, in_proportion)
     }
 
+    /// Applies [`Self::judge`], except while a measurement may be misleading.
     fn verdict(&self, before: DiskVerdict, reclaim: Reclaim) -> DiskVerdict {
         let free = self.store.free_bytes;
         let kept = DiskVerdict {
@@ -148,8 +173,8 @@ impl DiskAccount {
             needed: to_bytes(i128::from(before.needed) + i128::from(free) - i128::from(before.free)),
             ..before
         };
-        // Deleting a large file takes long, and its space is neither used nor free meanwhile. But without any room, the
-        // log can keep a reclaim from ending.
+        // A reclaim deletes large files, whose space is neither used nor free meanwhile, so the old verdict stays.
+        // The exception is an exhausted volume, where the reclaim may never end because its purge cannot be written.
         let is_exhausted = i128::from(free) + i128::from(self.store.reserve_bytes) < self.margin() / 4;
         if reclaim == Reclaim::Running && !is_exhausted {
             return kept;
@@ -165,23 +190,26 @@ impl DiskAccount {
         }
     }
 
+    /// Compares this measurement with the thresholds. `has_failed` is true if a reclaim has failed or cannot end.
     fn judge(&self, before: DiskVerdict, has_failed: bool) -> DiskVerdict {
         let (free, margin, next) = (self.store.free_bytes, self.margin(), self.next());
-        // A shortage ends half a margin later than it begins.
+        // Hysteresis: a shortage ends only with half a margin more than the level at which it began.
         let minimum = if before.is_short { margin * 3 / 2 } else { margin };
         let snapshot_max = snapshot_max(&self.store, self.store.deleted_snapshot_bytes);
         let is_stuck = has_failed || self.next_snapshot > snapshot_max;
         let rejected = self.store.rejected_snapshot_bytes;
-        // Each of these is the free space that is missing: for two snapshots, for the next one, and for the leader's.
+        // The bytes that are missing for two snapshots, for the next snapshot now, and for the leader's snapshot.
+        // A negative amount means that none are.
         let shortages = [
             Some(2 * next + minimum - self.capacity()),
             is_stuck.then(|| -self.spare()),
             (rejected > 0).then(|| i128::from(rejected) + minimum - self.room()),
         ];
         let shortage = shortages.into_iter().flatten().max().unwrap_or(0);
-        // The third snapshot is one that a lagging peer still reads.
+        // The warning also leaves room for a third snapshot: an old one that a lagging peer still reads.
         let missing = shortage.max(3 * next + LOG_MARGINS * margin - self.capacity());
         let is_short = shortage > 0;
+        // The largest snapshot with which the shortage, or else the warning, would end.
         let next_max = match is_short {
             true => ((self.capacity() - margin * 3 / 2) / 2).min(snapshot_max.into()),
             false => (self.capacity() - LOG_MARGINS * margin) / 3,
@@ -201,7 +229,8 @@ impl DiskAccount {
     }
 }
 
-/// A snapshot that cannot fit is not begun: it would only fill the volume for other programs.
+/// Whether a snapshot of `bytes` fits. The replica does not begin one that does not, because that would only fill the
+/// volume for other programs.
 pub(crate) fn snapshot_fits(store: &StoreStats, bytes: u64) -> bool {
     store.volume_bytes == 0 || bytes <= snapshot_max(store, 0)
 }
@@ -217,7 +246,8 @@ fn to_bytes(amount: i128) -> u64 {
 }
 
 impl DiskVerdict {
-    /// This verdict after the replica has reclaimed space. Data may have been deleted after the snapshot began.
+    /// Returns this verdict after a reclaim. A volume that is still low keeps `was_short`, because the operator may have
+    /// deleted more data after the snapshot began.
     pub(crate) fn after_reclaim(self) -> Self {
         Self {
             was_short: self.was_short && self.is_low,
