@@ -108,7 +108,7 @@ impl Recovery {
         Self::of(OfflineDirectory::salvage(data_dir)?, data_dir, name)
     }
 
-    /// Returns what [`Self::salvage`] has found, if the directory is damaged.
+    /// Returns what could not be read, if the directory is damaged or was copied while its replica was writing.
     #[must_use]
     pub fn salvage_report(&self) -> Option<&SalvageReport> {
         self.directory.salvage_report()

@@ -11,6 +11,7 @@
 mod disk;
 mod error;
 mod identity;
+mod installation;
 pub mod limits;
 mod log_queue;
 mod log_view;
@@ -29,6 +30,7 @@ pub use disk::{
 };
 pub use error::{OpenError, SnapshotError, StoreError, StoreFault};
 pub use identity::Identity;
+pub use installation::finish_installation;
 pub use memory::{MemoryDamage, MemoryDisk, MemoryLatency, MemoryStore};
 pub use metadata::{MembershipRecord, StoreMetadata};
 pub use repair::{DIRECTORY_DISPLACED, Damage, Findings, Repair, Scrub, TornWrite};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_machine::Machine;
 use quorate_state::feature::FEATURE_LEVEL_MAX;
-use quorate_store::Store;
+use quorate_store::{Store, finish_installation};
 use quorate_types::BootId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +79,7 @@ impl StartupTask {
             self.inner.faults.clone(),
             tasks.stop_token(),
         ));
+        finish_installation(&**store).await.map_err(Fault::Store)?;
         let plan = self
             .inner
             .bootstrap

@@ -1,14 +1,15 @@
-//! Tests the repair at startup together with clones, NAT, moves, removals and reverted disks.
+//! Tests the repair at startup together with clones, NAT, moves, removals, reverted disks and half-installed snapshots.
 
 use quorate_kv::NewMember;
 use quorate_machine::Command;
 use quorate_replica::{MemberChange, Relocation};
-use quorate_store::MemoryDamage;
+use quorate_store::{Entry, EntryKind, MemoryDamage};
+use quorate_types::{Index, Position};
 use tokio::time::sleep;
 
 use crate::copied_data_dirs::{ALL, CHECK_TIME, COPY_SLOT, set_blocked, three_pod_cluster, why_not_ready};
 use crate::harness::in_30s;
-use crate::paused::run;
+use crate::paused::{run, store};
 use crate::pods::{Pods, SERVICE, pod_host};
 use crate::reverted_disks::{NEWEST, diverge};
 
@@ -249,6 +250,59 @@ fn an_intact_directory_is_set_aside_only_after_a_removal_and_an_addition_at_its_
             assert_eq!(pods.replica(slot).identity().unwrap().1, reserved);
             assert_eq!(pods.disks[&slot].times_set_aside(), 1);
             assert!(has_database(&pods, slot, "kept").await);
+        });
+    }
+}
+
+/// Leaves pod 2 as if it had crashed right after it stored pod 0's snapshot, with `uncommitted` entries of an old leader.
+async fn store_snapshot_beside_old_log(pods: &Pods, uncommitted: u64) {
+    let (sender, receiver) = (store(&pods.disks[&0]), store(&pods.disks[&2]));
+    let last = receiver.log_state().last.unwrap();
+    let entry = |offset| Entry {
+        position: Position {
+            index: Index(last.index.0 + offset),
+            ..last
+        },
+        kind: EntryKind::Blank,
+        payload: Vec::new().into(),
+    };
+    receiver.append((1..=uncommitted).map(entry).collect(), Box::new(Result::unwrap));
+    let mut snapshot = sender.open_snapshot().await.unwrap().unwrap();
+    let id = snapshot.snapshot().id;
+    assert!(id.last.unwrap().term > last.term);
+    let mut transfer = receiver.receive_snapshot(id).await.unwrap();
+    let bytes = snapshot.read_range(0, usize::MAX).await.unwrap();
+    transfer.write(0, bytes).await.unwrap();
+    transfer.finish().await.unwrap();
+    sender.close().await;
+    receiver.close().await;
+}
+
+#[test]
+fn a_replica_that_has_stored_a_snapshot_and_not_truncated_its_log_starts_by_itself() {
+    for uncommitted in [1, 200] {
+        run(async {
+            let mut pods = cluster().await;
+            let identity = pods.replica(2).identity();
+            for ordinal in ALL {
+                pods.stop(ordinal).await;
+            }
+            for ordinal in [0, 1] {
+                let mut config = pods.config(ordinal, &ALL, false, SERVICE);
+                config.snapshot.entries = 10;
+                pods.start_in_slot(ordinal, config).await;
+            }
+            pods.wait_ready(&[0, 1]).await;
+            for number in 0..30 {
+                pods.write(0, &format!("new_{number}")).await;
+            }
+            pods.stop(0).await;
+            store_snapshot_beside_old_log(&pods, uncommitted).await;
+            pods.start(0).await;
+            pods.start(2).await;
+            pods.wait_ready(&ALL).await;
+            assert!(has_database(&pods, 2, "new_29").await);
+            assert_eq!(pods.replica(2).identity(), identity);
         });
     }
 }

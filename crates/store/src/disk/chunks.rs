@@ -1,4 +1,5 @@
-//! The log's files. Each chunk is named after the offset of its first byte in the whole log.
+//! The log's files. The log is one sequence of records, split into *chunks* so that a purge can delete whole files.
+//! Each chunk is named after the offset of its first byte in the whole log, and only the last one is written.
 //!
 //! [`inspect`](super::inspect) tells an unfinished write from damage by two rules that hold here:
 //!
@@ -112,7 +113,7 @@ pub(super) struct ChunkFiles {
     padded: u64,
     /// The records that follow `written`.
     buffer: Vec<u8>,
-    /// The last chunk grows at least up to this offset.
+    /// No new chunk begins before this offset. It is raised when the volume has no room for a new file.
     next_chunk_from: u64,
     pub(super) shared: Arc<SharedChunks>,
     /// Returns once `directory` is the one that the store has locked.
@@ -168,8 +169,8 @@ impl ChunkFiles {
             .map_or(0, |start| self.end_offset() - start)
     }
 
-    /// Whether the last chunk must grow beyond its size. More chunks would take the reserved descriptors from the
-    /// snapshot, without which none of them can be closed.
+    /// Whether file descriptors are too scarce for another chunk, so that the last one must grow beyond its size.
+    /// The remaining ones are for the next snapshot, without which no chunk can be purged and closed.
     fn must_save_descriptors(&self) -> bool {
         self.files.len() >= descriptors::RESERVED_FOR_CHUNKS && descriptors::only_reserve_is_left()
     }
@@ -194,7 +195,7 @@ impl ChunkFiles {
         let write = || file.write_all_at(&self.buffer, self.written - start);
         self.space.retry_while_full(self.buffer.len() as u64, write)?;
         file.sync_data()?;
-        // A sync also succeeds on a deleted file. An acknowledgement or a new chunk follows it.
+        // A sync also succeeds on a deleted file, so check the directory again before the write is acknowledged.
         (self.wait_for_directory)()?;
         (self.written, self.padded) = (end, self.padded.max(self.end_offset()));
         if let Some(last) = self.shared.durable().last_mut() {

@@ -1,25 +1,25 @@
 //! Reads and checks the whole log before it is opened, and tells an unfinished write from damage.
 //!
-//! After a crash, the last chunk may end within a record. Truncating that record is correct, because it was
-//! never acknowledged. But a flipped bit in a type, length or flag can look the same, and an acknowledged
-//! record would then be lost silently. So the end of a chunk is an unfinished write only if all of these
-//! conditions hold, where a file counts only up to its first [`padding`]:
+//! The log's thread syncs each write before it begins the next. So a crash can spoil only the last write, which was
+//! never acknowledged, and which the opening truncates. Damage can spoil any record, and truncating that would lose
+//! acknowledged writes silently. A record that does not decode is therefore unfinished only if all of these hold:
 //!
-//! - The rest of the file is zeros, or zeros from a sector boundary on, or a record that extends past the end
-//!   of the file and that no single flipped bit would complete. (After a crash, ext4 can leave a file with
-//!   its new length but without its last blocks. A payload's length has its own checksum; see
-//!   [`record`](super::record).)
+//! - Up to the first [`padding`], the rest of the file is one of these:
+//!   - Zeros, or anything followed by zeros from a sector boundary on. A power cut can leave a file with its new
+//!     length but without its last blocks.
+//!   - The beginning of a record, unless a single flipped bit makes a whole record look like one.
 //! - No later write follows it in the chunk; see [`remains`](super::remains).
-//! - All later chunks are empty, because a chunk is written only after its predecessor was flushed.
-//! - If the very first chunk lacks its first record, the directory was never opened before, because opening
-//!   flushes that record.
+//! - All later chunks are empty, because a chunk is written only after its predecessor was synced.
+//! - It is not the log's first record, unless the directory was never opened. The first opening syncs that record.
 //!
 //! Any other record that does not decode, does not continue the log or is missing counts as damage: the error
-//! names the file and the offset, and nothing is modified. [`torn`](super::torn) then looks for a torn write.
+//! names the file and the offset, and nothing is modified. Two kinds of damage have a harmless explanation:
+//! a [`torn`](super::torn) write, and a [`live_copy`](super::live_copy).
 
 use std::fs::{self, File};
-use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::{io, mem};
 
 use quorate_types::Position;
 
@@ -49,13 +49,35 @@ pub(super) struct LogScan {
     pub(super) membership: Option<Entry>,
     /// An unfinished write or padding, to be truncated before the log is opened.
     pub(super) unfinished: Option<UnfinishedWrite>,
+    /// The offset in the whole log at which the last record ends.
+    pub(super) end: u64,
+    /// The first entry of each leader that has entries in the chunks.
+    leader_starts: Vec<Position>,
+}
+
+impl LogScan {
+    /// Whether the log has an entry at exactly this position, which must not be purged.
+    pub(super) fn holds(&self, position: Position) -> bool {
+        let mut starts = self.leader_starts.iter();
+        let start = starts.rfind(|start| start.index <= position.index);
+        start.is_some_and(|start| has_same_leader(*start, position))
+            && self
+                .view
+                .state()
+                .last
+                .is_some_and(|last| position.index <= last.index)
+    }
+}
+
+pub(super) fn has_same_leader(one: Position, other: Position) -> bool {
+    (one.term, one.leader) == (other.term, other.leader)
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnfinishedWrite {
     pub(super) path: PathBuf,
     pub(super) offset: u64,
-    /// Up to the first padding. The zeros that fill a sector before that do not count alone.
+    /// The size of the write up to the first padding, for the log message. It is 0 if there is only padding.
     pub(super) bytes: u64,
 }
 
@@ -98,6 +120,7 @@ pub(super) fn inspect_chunks(
     let mut replay = Replay {
         log: None,
         memberships: Vec::new(),
+        leader_starts: Vec::new(),
         tail_bytes,
     };
     let mut unfinished = None;
@@ -122,13 +145,15 @@ pub(super) fn inspect_chunks(
         }
     }
 
-    let membership = replay.memberships.pop();
+    let (membership, leader_starts) = (replay.memberships.pop(), mem::take(&mut replay.leader_starts));
     let (view, index) = replay.finish(chunks.first())?;
     Ok(LogScan {
         view,
         index,
         membership,
         unfinished,
+        end,
+        leader_starts,
     })
 }
 
@@ -166,7 +191,8 @@ fn read_chunk(chunk: &Chunk, replay: &mut Replay) -> Result<(u64, Option<io::Err
 
 /// Fails unless the bytes after `offset` are an unfinished write, by the rules in the module's documentation.
 fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<UnfinishedWrite, OpenError> {
-    let file = fs::read(&chunk.path).map_err(|error| OpenError::io("reading", &chunk.path, error))?;
+    let mut file = fs::read(&chunk.path).map_err(|error| OpenError::io("reading", &chunk.path, error))?;
+    file.truncate(chunk.bytes as usize);
     let start = file.len().min(offset as usize);
     let end = padding::find(&file, start);
     let unfinished = UnfinishedWrite {
@@ -208,8 +234,12 @@ fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<Unfi
 }
 
 impl UnfinishedWrite {
+    /// After a power cut at any step, the rest of the file is still an unfinished write.
     pub(super) fn truncate(&self) -> io::Result<()> {
         let file = fs::OpenOptions::new().write(true).open(&self.path)?;
+        let padding = padding::before_truncation(self.offset as usize, file.metadata()?.len() as usize);
+        file.write_all_at(&padding, self.offset)?;
+        file.sync_data()?;
         file.set_len(self.offset)?;
         file.sync_all()
     }
@@ -240,6 +270,7 @@ struct Replay {
     /// The index, and the last entry in removed chunks; `None` before the first record.
     log: Option<(LogIndex, Option<Position>)>,
     memberships: Vec<Entry>,
+    leader_starts: Vec<Position>,
     tail_bytes: usize,
 }
 
@@ -257,10 +288,19 @@ impl Replay {
             _ => return Err("it does not begin with a checkpoint".to_owned()),
         };
         match &record {
-            Record::Entry(entry) if entry.kind == EntryKind::Membership => {
-                self.memberships.push(entry.clone())
+            Record::Entry(entry) => {
+                if entry.kind == EntryKind::Membership {
+                    self.memberships.push(entry.clone());
+                }
+                let start = self.leader_starts.last();
+                if start.is_none_or(|start| !has_same_leader(*start, entry.position)) {
+                    self.leader_starts.push(entry.position);
+                }
             }
-            Record::TruncateAfter(keep) => self.memberships.retain(|entry| Some(entry.position) <= *keep),
+            Record::TruncateAfter(keep) => {
+                self.memberships.retain(|entry| Some(entry.position) <= *keep);
+                self.leader_starts.retain(|start| Some(*start) <= *keep);
+            }
             _ => {}
         }
         index.apply(record, start + offset)

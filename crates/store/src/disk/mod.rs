@@ -9,6 +9,7 @@ mod etcd_fence;
 mod file_system;
 mod files;
 mod inspect;
+mod live_copy;
 mod lock;
 mod log;
 mod log_index;

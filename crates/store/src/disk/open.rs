@@ -1,4 +1,6 @@
-//! Opens a data directory. Everything is read and checked before anything is modified.
+//! Opens a data directory in two phases. [`check_directory`] reads and checks all files, and fails on damage. Only then
+//! does [`open_directory`] remove what a crash has left, and increment the boot count. Each of its steps can be repeated
+//! after another crash.
 
 use std::io;
 use std::path::Path;
@@ -11,6 +13,7 @@ use quorate_types::{Incarnation, Position};
 use super::directory::{DirectoryPaths, replace_file};
 use super::files::{FilesState, SharedMetadata};
 use super::inspect::{LogScan, inspect};
+use super::live_copy;
 use super::lock::DirectoryLock;
 use super::log::DiskLog;
 use super::metadata_db::{
@@ -22,6 +25,7 @@ use super::own_files::OwnFiles;
 use super::permissions::any_user_can_enter;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, prepare_directory};
 use super::reserve::Reserve;
+use super::salvage::SalvageReport;
 use super::snapshot_dir::{SnapshotFiles, SnapshotScan, position_of, scan};
 use crate::error::{OpenError, SnapshotError};
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile};
@@ -44,6 +48,8 @@ pub(super) struct OpenedDirectory {
 #[derive(Clone, Copy)]
 pub(super) enum Access {
     Read,
+    /// Like `Read`, but also accepts a [`live_copy`].
+    ReadCopy,
     Write,
 }
 
@@ -58,6 +64,8 @@ pub(super) struct CheckedDirectory {
     /// `None` in a new directory.
     pub(super) identity_file: Option<IdentityFile>,
     pub(super) log: LogScan,
+    /// The end of the log that a [`live_copy`] has lost.
+    pub(super) lost: Option<SalvageReport>,
     pub(super) snapshots: SnapshotScan,
     pub(super) memberships: Vec<MembershipRecord>,
     /// The error describes the damage.
@@ -85,7 +93,13 @@ pub(super) fn check_directory(
     let file = file.or_else(|error| if has_copy { Ok(None) } else { Err(error) })?;
     let identity_file = merge_identity_copies(directory, file.as_ref(), stored.identity.take())?;
     let was_opened = identity_file.as_ref().is_some_and(|file| file.boots > 0);
-    let log = inspect(&directory.log, was_opened, options.tail_bytes)?;
+    let (log, lost) = match (inspect(&directory.log, was_opened, options.tail_bytes), access) {
+        (Err(error), Access::ReadCopy) => {
+            let (log, lost) = live_copy::read(&directory.log, &error).ok_or(error)?;
+            (log, Some(lost))
+        }
+        (inspected, _) => (inspected?, None),
+    };
     let snapshots = scan(&directory.snapshots)
         .map_err(|error| OpenError::io("reading the snapshots in", &directory.snapshots, error))?;
     if identity_file.is_none() && (log.view.state() != LogState::default() || !snapshots.is_empty()) {
@@ -97,6 +111,7 @@ pub(super) fn check_directory(
     Ok(CheckedDirectory {
         identity_file,
         log,
+        lost,
         snapshots,
         memberships: stored.memberships,
         sled,
@@ -120,6 +135,7 @@ pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<Opened
         snapshots,
         memberships,
         sled,
+        ..
     } = check_directory(&directory, options, Access::Write)?;
 
     if any_user_can_enter(root) && any_user_can_enter(&directory.log) {
@@ -224,7 +240,9 @@ pub(super) fn surviving_metadata(directory: &DirectoryPaths) -> Result<StoredMet
 
 fn open_metadata(directory: &DirectoryPaths, access: Access) -> Result<OpenedMetadata, OpenError> {
     let opened = match access {
-        Access::Read => DurableSled::load_copy(&directory.metadata).map(|stored| (stored, None)),
+        Access::Read | Access::ReadCopy => {
+            DurableSled::load_copy(&directory.metadata).map(|stored| (stored, None))
+        }
         Access::Write => {
             DurableSled::open(&directory.metadata).and_then(|sled| Ok((sled.load()?, Some(sled))))
         }

@@ -1,17 +1,20 @@
 //! The padding at the end of the log's last chunk.
 //!
-//! A write that makes a file longer needs a second flush, for the file system's journal. So such a write pads the chunk,
-//! and the next writes overwrite the padding. A power cut can keep any of their sectors, and the others then still hold
-//! padding. Unlike zeros, that is no result of damage, so it proves that the write was never acknowledged.
+//! A write that makes a file longer needs a second flush, for the file system's journal. So such a write adds padding
+//! after its records, and the next writes overwrite that padding without changing the file's length.
 //!
 //! ```text
 //! chunk         records | 0xff up to the end of the sector | blank sectors
 //! blank sector  for each 8 bytes, the complement of their offset in the chunk, as a big-endian u64
 //! ```
 //!
-//! A record begins with three zeros, and padding with 0xff. Up to three bytes at the end of a sector get zeros instead,
-//! so only damage to four bytes in a row can look like padding. A chunk loses its padding before the next one begins,
-//! and when the store opens or closes.
+//! A power cut can keep any subset of a write's sectors, and the lost ones still hold padding. A damaged disk may
+//! return zeros or 0xff, but not this pattern. So padding within a write shows that the write was never synced.
+//!
+//! A record begins with three zeros, and padding with 0xff. If at most three bytes of a sector are left, they get
+//! zeros instead of 0xff, so only damage to four bytes in a row can look like padding.
+//!
+//! The store removes a chunk's padding before it begins the next chunk, and when it opens or closes.
 
 use super::record::LEADING_ZEROS;
 
@@ -19,12 +22,14 @@ use super::record::LEADING_ZEROS;
 pub(super) const SECTOR_BYTES: usize = 512;
 pub(super) const FIRST_BYTE: u8 = 0xff;
 const PAGE_BYTES: usize = 4096;
-/// With this much, one put in 150 needs the second flush.
+/// A small write pads the file to a multiple of this size, so that about one put in 150 needs the second flush.
 const SMALL_WRITE_STEP_BYTES: usize = 16 * PAGE_BYTES;
+/// The largest block of a file system that overwrites its blocks in place.
+const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
 /// Pads `write`, which begins at `offset` in a chunk whose file has `file_bytes`.
 pub(super) fn pad(write: &mut Vec<u8>, offset: usize, file_bytes: usize) {
-    // Padding beyond the page is written twice, which large writes would pay too often.
+    // Each byte of padding is written again as a record. Large writes would soon use it up, and so double the I/O.
     let step = match write.len() {
         ..=PAGE_BYTES => SMALL_WRITE_STEP_BYTES,
         _ => PAGE_BYTES,
@@ -32,16 +37,37 @@ pub(super) fn pad(write: &mut Vec<u8>, offset: usize, file_bytes: usize) {
     pad_in_steps(write, offset, file_bytes, step);
 }
 
-/// Blank sectors extend the file to a multiple of `step`.
+/// If `write` extends the file, blank sectors extend it further, to a multiple of `step`.
 fn pad_in_steps(write: &mut Vec<u8>, offset: usize, file_bytes: usize, step: usize) {
     let end = offset + write.len();
-    let sector_end = end.next_multiple_of(SECTOR_BYTES);
-    write.resize(start_after(end) - offset, 0);
-    write.resize(sector_end - offset, FIRST_BYTE);
-    // A new sector can be lost and read as zeros. Directly after a record, those would look like a later write.
-    if end > file_bytes && start_after(end) < sector_end {
-        let sectors = (sector_end..end.next_multiple_of(step)).step_by(SECTOR_BYTES);
-        sectors.for_each(|start| write.extend_from_slice(&blank_sector(start)));
+    // A power cut can turn new sectors into zeros. Directly after a record, zeros would look like a later write, so
+    // new blank sectors follow only a sector that ends with 0xff.
+    let has_marker = start_after(end) < end.next_multiple_of(SECTOR_BYTES);
+    let padded_end = match end > file_bytes && has_marker {
+        true => end.next_multiple_of(step),
+        false => end,
+    };
+    append(write, end, padded_end);
+}
+
+/// The padding that must overwrite a file of `file_bytes` from `offset` on, before it is truncated there.
+///
+/// A truncation first zeroes the rest of the last block, and then records the new length. After a power cut in between,
+/// the zeros would look like a hole in the records that follow them. So this padding reaches beyond that block.
+pub(super) fn before_truncation(offset: usize, file_bytes: usize) -> Vec<u8> {
+    let beyond_the_block = offset.next_multiple_of(BLOCK_BYTES_MAX) + SECTOR_BYTES;
+    let mut padding = Vec::new();
+    append(&mut padding, offset, beyond_the_block.min(file_bytes));
+    padding
+}
+
+/// Appends the padding for the offsets `from..to`, and for the rest of its last sector.
+fn append(write: &mut Vec<u8>, from: usize, to: usize) {
+    let (sector_end, length) = (from.next_multiple_of(SECTOR_BYTES), write.len());
+    write.resize(length + start_after(from) - from, 0);
+    write.resize(length + sector_end - from, FIRST_BYTE);
+    for start in (sector_end..to).step_by(SECTOR_BYTES) {
+        write.extend_from_slice(&blank_sector(start));
     }
 }
 
@@ -61,8 +87,11 @@ pub(super) fn find(chunk: &[u8], offset: usize) -> usize {
         return offset;
     }
     let is_blank = |start: &usize| chunk[*start..].starts_with(&blank_sector(*start));
-    let mut sectors = (sector_end..chunk.len()).step_by(SECTOR_BYTES);
-    sectors.find(is_blank).unwrap_or(chunk.len())
+    // The record can end in a blank sector, if the last bytes of its checksum equal the first ones of that sector.
+    let mut sectors = (offset - offset % SECTOR_BYTES..chunk.len()).step_by(SECTOR_BYTES);
+    sectors
+        .find(is_blank)
+        .map_or(chunk.len(), |start| start.max(offset))
 }
 
 fn blank_sector(start: usize) -> [u8; SECTOR_BYTES] {

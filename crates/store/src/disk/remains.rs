@@ -1,11 +1,11 @@
-//! Finds the intact records in a damaged chunk.
+//! Finds the intact records after a damaged one. They show whether the damaged record was ever synced.
 
 use std::iter;
 use std::ops::Range;
 
 use quorate_types::Position;
 
-use super::padding;
+use super::padding::{self, SECTOR_BYTES};
 use super::record::{LEADING_ZEROS, Record};
 
 /// The intact records from byte `at` on, each with its bytes. Searches for the next one after damage.
@@ -38,9 +38,10 @@ fn may_start_record(bytes: &[u8]) -> bool {
 /// What the records after a damaged one show.
 #[derive(Default)]
 pub(super) struct Remains {
-    /// A commit record ends its write, and the next write begins after the sync. So anything but padding
-    /// after a commit record proves that the damaged record was synced.
+    /// A commit record ends its write, and the next write begins after the sync. So a write after a commit record
+    /// proves that the damaged record was synced.
     pub(super) has_later_write: bool,
+    /// The position in the first commit record.
     pub(super) committed: Option<Position>,
 }
 
@@ -48,14 +49,21 @@ impl Remains {
     pub(super) fn after(chunk: &[u8], offset: u64) -> Self {
         let mut records = intact_records(chunk, usize::try_from(offset).unwrap_or(chunk.len()));
         let commit = records.find_map(|(record, bytes)| match record {
-            Record::Commit(position) => Some(Self {
-                has_later_write: chunk
-                    .get(padding::start_after(bytes.end))
-                    .is_some_and(|next| *next != padding::FIRST_BYTE),
-                committed: Some(position),
-            }),
+            Record::Commit(position) => Some((position, bytes.end)),
             _ => None,
         });
-        commit.unwrap_or_default()
+        commit.map_or_else(Self::default, |(position, end)| Self {
+            has_later_write: is_written_after(chunk, end) || records.next().is_some(),
+            committed: Some(position),
+        })
     }
+}
+
+/// Whether anything but padding follows the record that ends at `end`, even if that is not an intact record.
+fn is_written_after(chunk: &[u8], end: usize) -> bool {
+    // A record whose checksum ends with zeros is intact even if its last sector was lost, and with it the padding.
+    let last_sector = chunk[(end - 1) / SECTOR_BYTES * SECTOR_BYTES..].get(..SECTOR_BYTES);
+    let is_lost = last_sector.is_some_and(|sector| sector.iter().all(|byte| *byte == 0));
+    let next = chunk.get(padding::start_after(end));
+    !is_lost && next.is_some_and(|next| *next != padding::FIRST_BYTE)
 }

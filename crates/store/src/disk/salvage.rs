@@ -10,6 +10,7 @@ use quorate_types::{Index, Position, format_error_chain};
 use super::bad_blocks::ZeroBadBlocks;
 use super::chunks::{list_chunks, write_log};
 use super::directory::DirectoryPaths;
+use super::inspect::has_same_leader;
 use super::record::Record;
 use super::remains::intact_records;
 use super::snapshot_dir::{position_of, scan_with};
@@ -36,6 +37,8 @@ pub(super) struct Salvage {
     entries: Vec<Entry>,
     /// Records were lost since the last entry, and may have replaced it.
     is_after_gap: bool,
+    /// The log has another entry than the snapshot at the snapshot's index, so its later entries never committed.
+    contradicts_snapshot: bool,
 }
 
 impl Salvage {
@@ -58,6 +61,7 @@ impl Salvage {
             },
             entries: Vec::new(),
             is_after_gap: false,
+            contradicts_snapshot: false,
         };
         for (path, _) in &snapshots.damaged {
             salvage.note(position_of(path));
@@ -92,6 +96,7 @@ impl Salvage {
     }
 
     fn truncate_from(&mut self, index: u64) {
+        self.contradicts_snapshot &= index >= next_index(self.log.purged);
         while self
             .entries
             .pop_if(|entry| entry.position.index.0 >= index)
@@ -115,11 +120,13 @@ impl Salvage {
                 let position = entry.position;
                 self.note(Some(position));
                 self.truncate_from(position.index.0);
+                if let Some(last) = self.log.purged.filter(|last| last.index == position.index) {
+                    self.contradicts_snapshot = position != last;
+                }
                 // Two neighbouring entries of one leader belong to the same log, whatever was lost between.
-                let has_same_leader = |last: &Entry| {
-                    (last.position.term, last.position.leader) == (position.term, position.leader)
-                };
-                let is_same_log = !self.is_after_gap || self.entries.last().is_none_or(has_same_leader);
+                let continues = |last: &Entry| has_same_leader(last.position, position);
+                let is_same_log = !self.contradicts_snapshot
+                    && (!self.is_after_gap || self.entries.last().is_none_or(continues));
                 if is_same_log && position.index.0 == next_index(self.last()) && Some(position) > self.last()
                 {
                     self.entries.push(entry);

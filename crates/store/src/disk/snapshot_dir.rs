@@ -78,6 +78,9 @@ impl SnapshotScan {
 impl SnapshotFiles {
     /// Removes the stale files that the scan found, and renames the damaged ones.
     pub(super) fn from_scan(directory: PathBuf, scan: &SnapshotScan) -> io::Result<Self> {
+        // A killed process may have renamed the newest snapshot without a sync. The name must be durable before the
+        // older snapshot or the log is removed.
+        sync_directory(&directory)?;
         for path in &scan.stale {
             fs::remove_file(path)?;
         }

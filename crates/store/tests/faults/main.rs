@@ -1,6 +1,11 @@
-//! Tests the disk store under `kill -9`, without file descriptors and, with root, ext4 and loop devices, power cuts and failing disks.
+//! Tests the disk store under `kill -9`, with a crash at each write, and without file descriptors. With root, ext4 and
+//! loop devices, it also tests power cuts and failing disks.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod crash_points;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod crash_states;
 mod descriptors;
 mod disk_faults;
 mod kill;
@@ -25,6 +30,8 @@ fn main() -> ExitCode {
     // The tests measure time, change limits and use loop devices, so they run one at a time.
     arguments.test_threads = Some(1);
     let mut tests = trials::trials(&[kill::TESTS, descriptors::TESTS].concat(), None);
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    tests.extend(trials::trials(crash_points::TESTS, None));
     let loop_device_tests = [power_cut::TESTS, disk_faults::TESTS, reserve::TESTS].concat();
     tests.extend(trials::trials(&loop_device_tests, device::skip_reason()));
     tests.extend(trials::trials(

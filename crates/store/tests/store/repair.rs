@@ -1,4 +1,4 @@
-//! Tests torn writes, the background check and salvage on real files.
+//! Tests torn writes, the background check, salvage and copies of a running store on real files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,8 @@ use quorate_types::Term;
 use crate::behaviour::identity;
 use crate::damage::{content, files, flip, open, populated_dir};
 use crate::support::{
-    append, entries, entry, pos, purge, read_all, records, save_vote, truncate, vote, write_snapshot,
+    append, entries, entry, entry_of, pos, purge, read_all, records, save_vote, truncate, vote,
+    write_snapshot,
 };
 
 async fn repairable(dir: &Path) -> RepairableStore {
@@ -180,6 +181,116 @@ async fn salvage_does_not_join_the_logs_of_two_leaders_across_a_lost_truncation(
         OfflineDirectory::salvage(dir.path()).unwrap().contents().log.last,
         Some(pos(1, 39))
     );
+}
+
+/// Replaces the directory as a recovery does, and returns the entries of its new log.
+async fn recovered_entries(directory: OfflineDirectory, dir: &Path) -> Vec<Entry> {
+    let (identity, last) = (
+        directory.contents().identity.clone(),
+        directory.contents().log.last,
+    );
+    directory
+        .stage_copy(&identity.unwrap())
+        .unwrap()
+        .finish()
+        .unwrap();
+    let store = open(dir).await.unwrap();
+    assert_eq!(store.log_state().last, last);
+    read_all(&store).await
+}
+
+/// Ten writes to a running store. Returns its only chunk after the third and after the last.
+async fn chunk_at_two_times(dir: &Path) -> (PathBuf, [Vec<u8>; 2]) {
+    let store: Arc<dyn Store> = Arc::new(repairable(dir).await);
+    store.save_identity(identity(&*store, 1)).await.unwrap();
+    let (chunk, mut contents) = (files(&dir.join("log"), ".wal").remove(0), Vec::new());
+    for index in 0..10 {
+        store.save_committed(store.log_state().last);
+        append(&store, vec![entry_of(1, index, 700)]).await.unwrap();
+        contents.push(fs::read(&chunk).unwrap());
+    }
+    store.close().await;
+    (chunk, [contents.remove(2), contents.pop().unwrap()])
+}
+
+#[tokio::test]
+async fn only_a_recovery_ends_the_log_where_a_copy_of_a_running_store_has_a_gap() {
+    // The backup tool stalls at this byte, which is after the third write, and before the last two.
+    for stalled_at in [2_560, 4_096] {
+        let dir = tempfile::tempdir().unwrap();
+        let (chunk, [early, late]) = chunk_at_two_times(dir.path()).await;
+        fs::write(chunk, [&early[..stalled_at], &late[stalled_at..]].concat()).unwrap();
+        let error = open(dir.path()).await.map(drop).unwrap_err();
+        assert!(error.contains("the log is damaged"), "{error}");
+
+        let directory = OfflineDirectory::open(dir.path()).unwrap();
+        assert_eq!(directory.salvage_report().unwrap().last_known.0, 9);
+        let want = Vec::from_iter((0..3).map(|index| entry_of(1, index, 700)));
+        assert_eq!(recovered_entries(directory, dir.path()).await, want);
+    }
+}
+
+#[tokio::test]
+async fn a_recovery_takes_no_other_damage_for_the_gap_of_a_copy() {
+    let changes: [fn(&mut [u8], &[u8]); 4] = [
+        |bytes, _| bytes[1_000] ^= 1,
+        |bytes, _| bytes[1_024..1_536].fill(0),
+        |bytes, _| bytes[1_024..1_536].fill(0xff),
+        |bytes, early| {
+            bytes[..4_096].copy_from_slice(&early[..4_096]);
+            bytes[1_000] ^= 1;
+        },
+    ];
+    let dir = tempfile::tempdir().unwrap();
+    let (chunk, [early, late]) = chunk_at_two_times(dir.path()).await;
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut bytes = late.clone();
+        change(&mut bytes, &early);
+        fs::write(&chunk, bytes).unwrap();
+        assert!(
+            OfflineDirectory::open(dir.path()).unwrap_err().is_damage(),
+            "{number}"
+        );
+    }
+    fs::write(&chunk, late).unwrap();
+    assert_eq!(OfflineDirectory::open(dir.path()).unwrap().salvage_report(), None);
+}
+
+#[tokio::test]
+async fn a_recovery_and_a_salvage_keep_only_entries_that_continue_the_snapshot() {
+    // The log has the entries up to 39 from term 1, and up to 49 from term 3.
+    let cases = [
+        (pos(3, 45), true),
+        (pos(2, 45), false),
+        (pos(4, 45), false),
+        (pos(2, 60), false),
+        (pos(3, 60), false),
+    ];
+    for ((snapshot, is_in_log), is_damaged) in
+        cases.into_iter().flat_map(|case| [(case, false), (case, true)])
+    {
+        let dir = populated_dir(None).await;
+        let store = open(dir.path()).await.unwrap();
+        append(&store, entries(3, 40..50)).await.unwrap();
+        write_snapshot(&store, Some(snapshot), &records(5)).await.unwrap();
+        store.close().await;
+        if is_damaged {
+            flip(&files(&dir.path().join("log"), ".wal")[0], 400);
+        }
+        let directory = OfflineDirectory::salvage(dir.path()).unwrap();
+        let last = if is_in_log { pos(3, 49) } else { snapshot };
+        assert_eq!(
+            directory.contents().log.last,
+            Some(last),
+            "{snapshot}, {is_damaged}"
+        );
+        let kept = recovered_entries(directory, dir.path()).await;
+        assert_eq!(
+            kept.ends_with(&entries(3, 46..50)),
+            is_in_log,
+            "{snapshot}, {is_damaged}"
+        );
+    }
 }
 
 #[tokio::test]

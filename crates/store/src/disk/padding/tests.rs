@@ -1,10 +1,10 @@
-//! What a crash, a power cut and damage leave of a padded log, and how `inspect` judges it.
+//! Builds the files that a power cut or damage leaves of a padded log, and checks how `inspect` classifies them.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_types::Position;
+use quorate_types::{NodeId, Position};
 
 use super::*;
 use crate::DiskOptions;
@@ -164,6 +164,7 @@ fn no_subset_of_sectors_needs_more_repair_than_without_padding() {
                 Verdict::Opens(last) => assert!(last >= Some(pos(1, 0)), "{case}"),
                 verdict => {
                     assert!(!has_lost_no_new_sector, "{case}: {verdict:?}");
+                    assert_eq!(verdict, Verdict::Torn, "{case}");
                     let unpadded = after_power_cut(&unpadded_before, &unpadded_after, kept, true);
                     let without_padding = log.judge(&unpadded);
                     assert!(
@@ -173,6 +174,76 @@ fn no_subset_of_sectors_needs_more_repair_than_without_padding() {
                 }
             }
         }
+    }
+}
+
+/// The first of `record`'s variants whose checksum ends with `ending`.
+fn with_checksum(ending: &[u8], record: impl Fn(u64) -> Record) -> Record {
+    let has_ending = |record: &Record| {
+        let mut bytes = Vec::new();
+        record.encode(&mut bytes);
+        bytes.ends_with(ending)
+    };
+    (0..).map(record).find(has_ending).unwrap()
+}
+
+fn commit_with_checksum(ending: &[u8]) -> Record {
+    with_checksum(ending, |number| {
+        Record::Commit(Position {
+            leader: NodeId(number),
+            ..pos(0, 0)
+        })
+    })
+}
+
+/// Such a record is intact although the sector with its last bytes was lost.
+#[test]
+fn a_checksum_that_ends_like_a_lost_sector_is_no_damage() {
+    let log = Log::new();
+    for ending in [&[0xff][..], &[0xff, 0xff], &[0], &[0, 0]] {
+        let commit = commit_with_checksum(ending);
+        let vote = with_checksum(ending, |number| {
+            Record::Vote(Vote {
+                node: NodeId(number),
+                ..Vote::default()
+            })
+        });
+        // The first write stays within the padding, and the second extends the file.
+        for (start, sector) in [(700, 2048), (3300, 4608)] {
+            for (record, later) in [(&commit, None), (&vote, Some(sized(2, 600)))] {
+                let before = Written::up_to(start, true);
+                let write = |payload_bytes| vec![sized(1, payload_bytes), record.clone()];
+                let mut records = write(sector + ending.len() - before.then(&write(0), true).end);
+                records.extend(later);
+                let after = before.then(&records, true);
+                for kept in 0..1 << 6 {
+                    let verdict = log.judge(&after_power_cut(&before, &after, kept, true));
+                    let is_right = match verdict {
+                        Verdict::Opens(last) => last >= Some(pos(1, 0)),
+                        Verdict::Torn => after.file.len() > before.file.len(),
+                        Verdict::Damaged => false,
+                    };
+                    assert!(is_right, "{record:?} at {sector}, sectors {kept:b}: {verdict:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_checksum_that_ends_like_a_lost_sector_hides_no_later_write() {
+    let log = Log::new();
+    for lost in [blank_sector(2048), [0; SECTOR_BYTES]] {
+        let first = Written::up_to(700, true);
+        let commit = commit_with_checksum(&lost[..1]);
+        let write = |payload_bytes| [sized(1, payload_bytes), commit.clone()];
+        let second = first.then(&write(2049 - first.then(&write(0), true).end), true);
+        let third = second.then(&[sized(2, 900), Record::Commit(pos(1, 1))], true);
+        // An earlier sector is lost too, so that the search for a later write begins before the commit record.
+        let mut file = third.file;
+        file[1024..1536].fill(0);
+        file[2048..2560].copy_from_slice(&lost);
+        assert_eq!(log.judge(&file), Verdict::Damaged, "{}", lost[0]);
     }
 }
 
@@ -329,5 +400,8 @@ async fn only_the_last_chunk_of_an_open_store_has_padding() {
     append(&store, 300).await;
     store.close().await;
     let scan = inspect(&log, true, 0).unwrap();
-    assert_eq!((scan.view.state().last, scan.unfinished), (Some(pos(1, 300)), None));
+    assert_eq!(
+        (scan.view.state().last, scan.unfinished),
+        (Some(pos(1, 300)), None)
+    );
 }

@@ -18,6 +18,7 @@
 //! |---|---|
 //! | A release build does not check that a read of the log starts at the requested index | `limited_get_log_entries` in [`super::log`] |
 //! | A snapshot that fails stops Raft, even if the disk is only full | `raft::dropped_snapshot` |
+//! | A start fails, or keeps a conflicting log, after a crash during the installation of a snapshot | [`quorate_store::finish_installation`] |
 //! | A restart can forget the leader's lease, and any candidate can ask to bypass it | `failover::vote_gate` |
 //! | A leadership transfer cannot be cancelled, and ends only with an election | `failover::transfer` |
 //! | `initialize` makes every initial member campaign | `replica::bootstrap::first_entry` |
