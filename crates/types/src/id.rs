@@ -128,6 +128,17 @@ random_id!(
     ClientId
 );
 
+impl Incarnation {
+    /// Stands for the directory of a restored member, until that member has reported its incarnation.
+    pub const UNKNOWN: Self = Self(0);
+
+    /// Whether a member that is recorded with this incarnation may run on the directory `actual`.
+    #[must_use]
+    pub fn admits(self, actual: Self) -> bool {
+        self == Self::UNKNOWN || self == actual
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

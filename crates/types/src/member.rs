@@ -13,6 +13,7 @@ pub struct Member {
     /// The operator's name for it; in a StatefulSet the pod's name.
     pub name: MemberName,
     /// The random id of its data directory. A replica with another directory must not use this node id.
+    /// After a restore it is [`Incarnation::UNKNOWN`] until the member first runs.
     pub incarnation: Incarnation,
     /// `host:port` of the peer protocol (gRPC).
     pub peer_address: String,

@@ -1,8 +1,10 @@
 //! Derives the ids of a restored cluster from the backup, the member list and a user-chosen cluster token.
 //!
 //! The replicas are restored separately, so nothing here is random. The same inputs, with the members in any
-//! order, give the same cluster id, node ids and incarnations (the ids of data directories). Different inputs
-//! give a different cluster.
+//! order, give the same cluster id and node ids. Different inputs give a different cluster.
+//!
+//! The incarnations (the ids of data directories) are random, so the plan leaves them unknown. Each member
+//! publishes its own when it first runs.
 
 use std::collections::BTreeMap;
 
@@ -42,12 +44,10 @@ pub(super) fn plan(
     }
     let cluster = ClusterId(hash.0.digest128());
     let member = |(node, config): (u64, &MemberConfig)| {
-        let mut hash = FieldHasher::new("a restored directory");
-        hash.field(&cluster.to_bytes()).field(&node.to_be_bytes());
         let member = Member {
             node: NodeId(node),
             name: config.name.clone(),
-            incarnation: Incarnation(hash.0.digest128()),
+            incarnation: Incarnation::UNKNOWN,
             peer_address: config.peer_address.clone(),
             liveness_address: config.liveness_address.clone(),
             client_address: config.client_address.clone(),
@@ -120,15 +120,9 @@ mod tests {
 
     #[test]
     fn derived_ids_do_not_change_between_releases() {
-        // Replicas of one cluster may be restored by different releases.
+        // A repeated restore is recognized by its cluster id, also after an upgrade.
         let plan = plan(&backup(), &replicas(&["a", "b", "c"]), "", false);
-        let incarnations: BTreeSet<_> = plan.members.values().map(|member| member.incarnation).collect();
-        assert_eq!(incarnations.len(), 3, "all incarnations differ");
         assert_eq!(plan.cluster.to_string(), "2f9449c094f52b536c45849e7535a7eb");
-        assert_eq!(
-            plan.members[&NodeId(2)].incarnation.to_string(),
-            "fb7c8c6ded88964d149e1547e2af6bf0"
-        );
         assert_eq!(plan.members[&NodeId(2)].name.as_str(), "b");
     }
 

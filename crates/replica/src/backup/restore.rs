@@ -6,22 +6,21 @@
 //!
 //! The log holds the [mark of the restore](mark_entries), which raises the revisions.
 //!
-//! A restore does not contact the other replicas, so it cannot know whether this directory was restored
-//! before. A directory that was lost after its cluster ran must not be restored again with the same list and
-//! token: the replica would lack writes that it has acknowledged.
+//! A restore does not contact the other replicas, so it cannot know whether this member was restored before. The
+//! directory gets a random incarnation, by which the peers tell it from the member's earlier one.
 
 use std::path::Path;
 
 use futures_util::future::join;
 use quorate_format::raft::{Membership, RaftMetadata};
-use quorate_host::{Clock, SystemClock};
+use quorate_host::{Clock, SystemClock, entropy};
 use quorate_machine::Command;
 use quorate_state::fencing::restored_term;
 use quorate_store::{
     DiskStore, Entry, EntryKind, Identity, NewDirectory, RECORDS_PER_WRITE, SnapshotMeta, Store, StoreError,
     Vote,
 };
-use quorate_types::{ClusterId, Index, MemberName, NodeId, Position, Term};
+use quorate_types::{ClusterId, Incarnation, Index, MemberName, NodeId, Position, Term};
 use tokio::sync::oneshot;
 
 use super::error::BackupError;
@@ -80,7 +79,7 @@ impl LoadedBackup {
         let identity = Identity {
             cluster: plan.cluster,
             node: member.node,
-            incarnation: member.incarnation,
+            incarnation: Incarnation(entropy::random_u128()),
             name: name.clone(),
         };
         let new = NewDirectory::begin(data_dir, &identity)?;

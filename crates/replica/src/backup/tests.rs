@@ -344,8 +344,9 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
         let members = meta.last_membership.membership().clone();
         assert_eq!(
             members.get_node(&restored.node).unwrap().incarnation,
-            identity.incarnation
+            quorate_types::Incarnation::UNKNOWN
         );
+        assert_ne!(identity.incarnation, quorate_types::Incarnation::UNKNOWN);
         let mut records = Vec::new();
         while let Some(more) = reader.next().await.unwrap() {
             records.extend(more.into_iter().map(Ok::<_, std::convert::Infallible>));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
-use quorate_types::{Index, NodeId};
+use quorate_types::{Incarnation, Index, NodeId};
 use tokio::time::{timeout, timeout_at};
 use tonic::{Status, Streaming};
 
@@ -106,6 +106,20 @@ impl Consensus {
                 "another process of node {} is running",
                 caller.from
             ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects a vote request that is meant for another directory of this member. After a second restore, this
+    /// replica lacks the votes and the entries of that directory.
+    pub(crate) fn reject_if_voter_was_replaced(&self, request: &wire::VoteRequest) -> Result<(), Status> {
+        match Incarnation::from_bytes(&request.voter_incarnation) {
+            Some(expected) if !expected.admits(self.peers.me.incarnation) => {
+                Err(Status::permission_denied(format!(
+                    "node {} has a different data directory than it joined with",
+                    self.me
+                )))
+            }
             _ => Ok(()),
         }
     }

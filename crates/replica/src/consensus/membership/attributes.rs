@@ -2,8 +2,10 @@
 //!
 //! The peer address never changes this way, because it tells a member from a copy of its data directory. A sole
 //! member is the exception: a copy of it has no peer to disturb.
+//!
+//! A restored member publishes its incarnation in the same way, once.
 
-use quorate_types::Member;
+use quorate_types::{Incarnation, Member};
 
 use super::MemberError;
 use super::plan::ClusterView;
@@ -12,8 +14,16 @@ use crate::base::config::MemberConfig;
 /// Returns the membership record `stored`, updated from the replica's configuration. The client address is
 /// updated only if `etcd_membership` (etcd-style member management) is on. The liveness address changes only
 /// when the configuration starts or stops sharing the peer port.
-pub(crate) fn desired(stored: &Member, configured: &MemberConfig, etcd_membership: bool) -> Member {
+pub(crate) fn desired(
+    stored: &Member,
+    configured: &MemberConfig,
+    incarnation: Incarnation,
+    etcd_membership: bool,
+) -> Member {
     let mut desired = stored.clone();
+    if stored.incarnation == Incarnation::UNKNOWN {
+        desired.incarnation = incarnation;
+    }
     desired.name.clone_from(&configured.name);
     if etcd_membership {
         desired.client_address.clone_from(&configured.client_address);
@@ -46,7 +56,7 @@ pub(crate) fn needs_write(view: &ClusterView, desired: &Member) -> Result<bool, 
     let stored = view.members.get(&desired.node);
     let stored = stored.ok_or(MemberError::NotMember(desired.node))?;
     // A different peer address or incarnation (data directory id) means that the request is outdated.
-    if stored.peer_address != desired.peer_address || stored.incarnation != desired.incarnation {
+    if stored.peer_address != desired.peer_address || !stored.incarnation.admits(desired.incarnation) {
         return Err(MemberError::Busy);
     }
     // Reject a duplicate name: the leader would mistake a learner for the same-named voter's replacement.
@@ -71,10 +81,10 @@ mod tests {
         Member {
             node: NodeId(node),
             name: MemberName::new(fields[0]).expect("a valid name"),
+            incarnation: Incarnation(1),
             peer_address: fields[1].to_owned(),
             liveness_address: fields[2].to_owned(),
             client_address: fields[3].to_owned(),
-            ..Member::default()
         }
     }
 
@@ -94,9 +104,28 @@ mod tests {
                 client_address: configured.client_address,
             };
             assert_eq!(
-                desired(&member(1, stored), &configured, etcd_membership),
+                desired(&member(1, stored), &configured, Incarnation(7), etcd_membership),
                 member(1, want)
             );
+        }
+    }
+
+    #[test]
+    fn only_an_unknown_incarnation_is_replaced() {
+        let with = |incarnation| Member {
+            incarnation,
+            ..member(1, "a a:1 a:1 a:2")
+        };
+        for (stored, want) in [
+            (Incarnation::UNKNOWN, Some(true)),
+            (Incarnation(7), Some(false)),
+            (Incarnation(8), None),
+        ] {
+            let view = ClusterView {
+                members: [(NodeId(1), with(stored))].into(),
+                ..ClusterView::default()
+            };
+            assert_eq!(needs_write(&view, &with(Incarnation(7))).ok(), want, "{stored}");
         }
     }
 

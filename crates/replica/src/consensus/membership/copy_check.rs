@@ -1,5 +1,5 @@
 //! Detects a copied data directory: another process has this replica's identity, or the log was rolled back
-//! or [differs](super::log_comparison) from the cluster's.
+//! or [differs](super::log_comparison) from the cluster's. A second restore of one member is such a rollback.
 //!
 //! Each would break Raft, because the replica could vote twice in a term, or vote after losing entries that
 //! it has acknowledged. Only its peers can detect this. A replica asks them before it starts Raft, and then
@@ -23,7 +23,7 @@ use crate::consensus::liveness::peer_table::{PROBE_TTL, PeerTable};
 use crate::consensus::raft::instance::{Raft, effective_membership};
 use crate::consensus::transport::identify::MemberRecord;
 use crate::consensus::transport::peers::Peers;
-use crate::consensus::transport::wire;
+use crate::consensus::transport::{convert, wire};
 
 /// The pause between two rounds of requests, and their timeout.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -56,6 +56,12 @@ pub(crate) enum CopyError {
         "the data directory is that of a removed member, and a new member was added at this peer address"
     )]
     Readded,
+    #[error(
+        "the data directory was restored, but this member has already run on another one, whose writes it lacks. \
+         So it takes no part in the cluster: at startup it moves its files aside and rejoins. To take the whole \
+         cluster back to the backup instead, stop all replicas, and restore each with a new --token"
+    )]
+    RestoredAgain,
 }
 
 impl From<CopyError> for Fault {
@@ -104,6 +110,20 @@ impl DataDirCopyCheck {
         let stored_index = self.peer_table.stored_indexes.get(self.me.node);
         self.rolled_back(stored_index)
             .map_or(CopyCheckResult::NoCopy, CopyCheckResult::Copy)
+    }
+
+    /// Checks this replica's record in its `own` membership against the members that its peers have `reported`.
+    /// A directory that its own membership names is never doubted: the peer may be left over from an earlier
+    /// restore of the same backup.
+    pub(crate) fn restored_again(&self, own: &[Member], reported: &[Member]) -> Option<CopyError> {
+        let incarnation = self.store.facts().incarnation;
+        let is_me = |member: &&Member| member.node == self.me.node;
+        let is_recorded = own.iter().find(is_me)?.incarnation == incarnation;
+        let is_taken = reported
+            .iter()
+            .filter(is_me)
+            .any(|member| !member.incarnation.admits(incarnation));
+        (is_taken && !is_recorded).then_some(CopyError::RestoredAgain)
     }
 
     /// Checks that the log includes `stored_index`, which a peer knows that this replica has synced.
@@ -191,8 +211,18 @@ impl CopyCheckTask {
             sleep(INTERVAL).await;
             let (members, requested) = (self.members.borrow().clone(), Instant::now());
             let others = members.iter().filter(|member| member.node != self.check.me.node);
-            let responses = join_all(others.map(|member| self.records_of(member))).await;
-            let records: Vec<_> = responses.into_iter().flatten().flatten().collect();
+            let (mut records, mut reported) = (Vec::new(), Vec::new());
+            for response in join_all(others.map(|member| self.identify(member)))
+                .await
+                .into_iter()
+                .flatten()
+            {
+                records.extend(response.records.iter().map(MemberRecord::from));
+                reported.extend(response.members.into_iter().flat_map(convert::from_member));
+            }
+            if let Some(copied) = self.check.restored_again(&members, &reported) {
+                return self.faults.raise(copied.into());
+            }
             if let CopyCheckResult::Copy(copied) = self.check.evaluate(&records, requested) {
                 return self.faults.raise(copied.into());
             }
@@ -208,13 +238,13 @@ impl CopyCheckTask {
         }
     }
 
-    async fn records_of(&self, member: &Member) -> Option<Vec<MemberRecord>> {
+    async fn identify(&self, member: &Member) -> Option<wire::IdentifyResponse> {
         let peer = self.peers.get(member).ok()?;
         let name = member.name.to_string();
         let mut client = peer.priority_client();
         let call = client.identify(peer.request(wire::IdentifyRequest { name }));
         let response = timeout(INTERVAL, call).await.ok()?.ok()?.into_inner();
         let is_same_cluster = response.cluster_id == self.check.me.cluster.to_bytes()[..];
-        is_same_cluster.then(|| response.records.iter().map(MemberRecord::from).collect())
+        is_same_cluster.then_some(response)
     }
 }

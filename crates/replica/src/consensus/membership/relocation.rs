@@ -80,7 +80,10 @@ pub(crate) async fn responding_voters(
             .await
             .ok()?;
         // The incarnation is the random id of the member's data directory.
-        (response.incarnation == member.incarnation).then_some(member.node)
+        member
+            .incarnation
+            .admits(response.incarnation)
+            .then_some(member.node)
     });
     join_all(calls).await.into_iter().flatten().collect()
 }

@@ -276,7 +276,7 @@ impl NetVote<TypeConfig> for RaftClient {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
-        let call = peer.request(convert::to_vote_request(&request));
+        let call = peer.request(convert::to_vote_request(&request, &self.member));
         let mut client = peer.priority_client();
         let later_election = peer.wait_for_later_election(request.vote.leader_id.term);
         // No timeout: the peer responds when its disk has synced the vote.
@@ -301,7 +301,7 @@ impl NetVote<TypeConfig> for RaftClient {
         // A pre-vote names the next term, in which this replica has not voted yet.
         let mut sender = request.vote.leader_id;
         sender.term = sender.term.saturating_sub(1);
-        let request = peer.request(convert::to_vote_request(&request));
+        let request = peer.request(convert::to_vote_request(&request, &self.member));
         let mut client = peer.priority_client();
         let call = timeout(option.hard_ttl() * TIMEOUT_FACTOR, client.pre_vote(request));
         // Fail the pre-vote if this replica is waiting for its own disk, or has just done so.

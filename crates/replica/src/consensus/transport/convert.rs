@@ -176,11 +176,15 @@ pub(crate) fn from_append_result(response: wire::AppendResponse) -> Result<Appen
     })
 }
 
-pub(crate) fn to_vote_request(request: &openraft::raft::VoteRequest<TypeConfig>) -> wire::VoteRequest {
+pub(crate) fn to_vote_request(
+    request: &openraft::raft::VoteRequest<TypeConfig>,
+    voter: &Member,
+) -> wire::VoteRequest {
     wire::VoteRequest {
         vote: Some(to_vote(&request.vote)),
         last: to_wire_log_id(request.last_log_id.as_ref()),
         bypass_lease: request.leadership_transfer_from.is_some(),
+        voter_incarnation: voter.incarnation.to_bytes().to_vec().into(),
     }
 }
 

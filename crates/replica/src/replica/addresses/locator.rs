@@ -102,6 +102,9 @@ impl Locator {
             last: response.last.map(convert::from_position),
             members: members.collect::<Result<_, _>>().ok()?,
         };
-        (found.configured.incarnation == member.incarnation).then_some(found)
+        member
+            .incarnation
+            .admits(found.configured.incarnation)
+            .then_some(found)
     }
 }

@@ -71,7 +71,7 @@ impl CopyGate<'_> {
             () = self.wait_for_member_call() => Ok(()),
         };
         let checked = match reached {
-            Ok(()) => self.check_with_peers(&peers, &voters).await,
+            Ok(()) => self.check_with_peers(own, &peers, &voters).await,
             blocked => blocked,
         };
         let Err(copied) = checked else {
@@ -82,9 +82,10 @@ impl CopyGate<'_> {
         self.report_blocked(copied.to_string());
         match copied {
             CopyError::Duplicate => pending().await,
-            CopyError::RolledBack { .. } | CopyError::Diverged | CopyError::Readded => {
-                Ok(Some(copied.to_string()))
-            }
+            CopyError::RolledBack { .. }
+            | CopyError::Diverged
+            | CopyError::Readded
+            | CopyError::RestoredAgain => Ok(Some(copied.to_string())),
         }
     }
 
@@ -185,7 +186,12 @@ impl CopyGate<'_> {
 
     /// Fails if the peers know that this directory is a copy. The check is not repeated: otherwise the copy
     /// would take the original's place whenever the original restarts.
-    async fn check_with_peers(&self, peers: &[Member], voters: &BTreeSet<NodeId>) -> Result<(), CopyError> {
+    async fn check_with_peers(
+        &self,
+        own: &Member,
+        peers: &[Member],
+        voters: &BTreeSet<NodeId>,
+    ) -> Result<(), CopyError> {
         let logs = &self.check.logs;
         let mark = logs.latest_mark().await;
         loop {
@@ -193,6 +199,10 @@ impl CopyGate<'_> {
             let comparisons = self.compare_logs(peers, voters, mark);
             let (responses, _) = join(self.identify_all(peers), comparisons).await;
             self.check_not_readded(&responses).await?;
+            let reported = Vec::from_iter(responses.iter().flat_map(|peer| peer.members.clone()));
+            if let Some(copied) = self.check.restored_again(std::slice::from_ref(own), &reported) {
+                return Err(copied);
+            }
             let records: Vec<_> = responses.into_iter().flat_map(|peer| peer.records).collect();
             match self.check.evaluate(&records, requested) {
                 CopyCheckResult::NoCopy if logs.differs_from_majority(voters) => {

@@ -10,7 +10,7 @@
 //! [`stateful_set`].
 //!
 //! A replica with data reports its cluster from the moment it starts. Otherwise two wiped replicas could form
-//! a new cluster with it. It stops if a majority of its list belongs to another cluster. If the power failed
+//! a new cluster with it. It stops if a majority of its list belongs to other clusters. If the power failed
 //! between saving the identity and the first entry, the cluster is formed again, with the same result. The
 //! [`copy_gate`] blocks a replica whose directory is a copy.
 
@@ -25,7 +25,7 @@ mod stateful_set;
 mod survivors;
 pub(crate) mod torn_write;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -48,7 +48,7 @@ use crate::consensus::transport::caller::Caller;
 use crate::consensus::transport::identify::{PeerIdentity, PeerPoller};
 use crate::consensus::transport::{convert, wire};
 use crate::recover::applied_members;
-use cluster_check::{ClusterCheck, check_cluster};
+use cluster_check::{ClusterCheck, check_cluster, check_restored_members};
 use decide::{Decision, StartPlan, ThisReplica, check_owner, decide, may_rename, member, names};
 use join::{JoinRequest, NotJoined};
 use stateful_set::{DNS_CACHE_MAX, PodScan, StatefulSet};
@@ -276,6 +276,7 @@ impl Bootstrap {
         if let Some(directory) = &directory
             && has_raft_state(store)
         {
+            check_restored_members(directory.node, &members(), self.listed.len())?;
             return Ok(StartPlan {
                 identity: directory.clone(),
                 founders: None,
@@ -460,12 +461,22 @@ impl Bootstrap {
         network: &Arc<dyn Network>,
     ) -> Option<Fault> {
         let (mut pause, mut poller) = (ROUND_PAUSE, PeerPoller::new(network));
+        let mut warned = BTreeSet::new();
         loop {
             let mut responses = BTreeMap::new();
             for peer in self.listed_peers() {
                 if let Ok(response) = poller.identify(&peer.name, &peer.peer_address).await
                     && let Some(cluster) = response.cluster
                 {
+                    if cluster != own_cluster && warned.insert(&peer.name) {
+                        tracing::warn!(
+                            peer = %peer.name,
+                            %cluster,
+                            %own_cluster,
+                            "a listed replica belongs to another cluster; correct the list, or stop the replica \
+                             that has the wrong data and start it on an empty directory"
+                        );
+                    }
                     responses.insert(peer.name.clone(), cluster);
                 }
             }

@@ -71,6 +71,7 @@ impl PeerService {
         self.bootstrap.record_early_call(request.metadata());
         self.bootstrap.delay_early_vote_request().await;
         let (consensus, caller) = self.admit(request)?;
+        consensus.reject_if_voter_was_replaced(request.get_ref())?;
         // A candidate that has lost entries that it once acknowledged must not get a vote.
         consensus.reject_rolled_back(caller.from, request.get_ref())?;
         if let Some(mark) = read_start_mark(request.metadata()) {
@@ -129,7 +130,7 @@ fn check_caller(components: &Components, caller: Caller) -> Result<(), Status> {
     }
     components.consensus.peer_table.refused.check(caller.from)?;
     if let Some(member) = components.consensus.member(caller.from)
-        && member.incarnation != caller.incarnation
+        && !member.incarnation.admits(caller.incarnation)
     {
         return Err(Status::permission_denied(format!(
             "node {} has a different data directory than it joined with: it must rejoin under a new id",

@@ -310,7 +310,7 @@ impl MemberManagerTask {
             %member,
             clients = member.client_address,
             liveness = member.liveness_address,
-            "recorded a member's configured name and addresses"
+            "recorded a member's name, addresses and data directory"
         );
         Ok(())
     }

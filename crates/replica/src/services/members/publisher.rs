@@ -1,4 +1,5 @@
-//! Publishes this replica's configured name and addresses to the cluster's membership. See [`attributes`].
+//! Publishes this replica's configured name and addresses to the cluster's membership, and after a restore its
+//! incarnation. See [`attributes`].
 
 use std::time::Duration;
 
@@ -63,7 +64,8 @@ impl MemberPublisher {
     fn pending_update(&mut self) -> Option<Member> {
         let members = self.members.borrow_and_update();
         let stored = members.iter().find(|member| member.node == self.consensus.me)?;
-        let desired = attributes::desired(stored, &self.configured, self.etcd_membership);
+        let incarnation = self.consensus.peers.me.incarnation;
+        let desired = attributes::desired(stored, &self.configured, incarnation, self.etcd_membership);
         (desired != *stored).then_some(desired)
     }
 
