@@ -43,7 +43,7 @@ pub(crate) fn expect_failure(code: i32, arguments: &[&str]) -> String {
     stderr
 }
 
-fn assert_no_leader(address: &str) {
+pub(crate) fn assert_no_leader(address: &str) {
     let show = ["leader", "show", "--seeds", address, "--deadline-ms", "2000"];
     let stderr = expect_failure(EXIT_UNAVAILABLE, &show);
     assert!(stderr.contains("no leader"), "{stderr}");
@@ -54,7 +54,7 @@ pub(crate) fn path_text(path: &Path) -> &str {
 }
 
 /// Formats a replica as an entry of `--replicas`.
-fn replica_entry(process: &Process) -> String {
+pub(crate) fn replica_entry(process: &Process) -> String {
     let port = |address: String| address.rsplit_once(':').unwrap().1.to_owned();
     format!(
         "{}=127.0.0.1:{}/{}/{}",

@@ -36,6 +36,7 @@ mod pool_traffic;
 mod proxy;
 mod quota;
 mod restart;
+mod restore_mistakes;
 mod revisions;
 mod round_trips;
 mod routes;

@@ -187,7 +187,7 @@ def compare(directory, work):
         compacted, leases = fill(source)
         last = source.revision()
         source.run("snapshot", "save", snapshot)
-        with quorate(snapshot, work, "abc", user=ROOT) as replicas:
+        with quorate(snapshot, work, "abc", "--keep-history", user=ROOT) as replicas:
             first = replicas[0]
             assert first.revision() == last
             for turn, revision in enumerate((compacted, compacted + 2, (compacted + last) // 2, last - 1, last)):
@@ -214,6 +214,11 @@ def compare(directory, work):
             assert len(events) > KEYS // 3 and replicas[1].events(compacted + 1, last + 2) == events
         final = all_keys(source, last + 2)
 
+    # The snapshot lacks the last two writes, so a watcher that has seen them must read again.
+    with quorate(snapshot, work, "e", user=ROOT) as (replica,):
+        assert replica.revision() > last + 2 and all_keys(replica, 0) == keys
+        replica.fails("compacted", "watch", "after", f"--rev={last + 3}")
+
     bump = ("--skip-hash-check", "--bump-revision=1000", "--mark-compacted")
     with quorate(work / "etcd/member/snap/db", work, "d", *bump, user=ROOT) as (replica,):
         assert replica.revision() == last + 1002 and all_keys(replica, 0) == final
@@ -226,7 +231,7 @@ def way_back(directory, work):
     with etcd(directory, work) as source:
         compacted, leases = fill(source)
         source.run("snapshot", "save", work / "etcd.db")
-    with quorate(work / "etcd.db", work, "a", user=ROOT) as (replica,):
+    with quorate(work / "etcd.db", work, "a", "--keep-history", user=ROOT) as (replica,):
         moved = replica.revision()
         replica.run("del", "key/2", "--prefix")
         replica.run("put", "large", "x" * 100_000)

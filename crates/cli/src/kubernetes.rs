@@ -208,14 +208,15 @@ async fn run_command(command: Command) -> Result<(), Error> {
 }
 
 async fn restore(request: prepare::Restore) -> Result<(), Error> {
+    let members = quorate_config::parse_replicas(&request.replicas, None).map_err(Error::Usage)?;
     let restore = snapshot::RestoreOptions {
         file: request.file,
         data_dir: request.data_dir,
         name: request.name,
-        replicas: request.replicas,
+        members,
         token: Some(request.token),
         bump_revision: request.bump_revision.filter(|amount| *amount > 0),
-        raise_revision: Some(request.bump_revision != Some(0)),
+        raises_revision: request.bump_revision != Some(0),
         skip_hash_check: false,
         output: Format::Table,
     };

@@ -272,7 +272,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Workers(arguments) => connect::block_on(workers::run(arguments)),
         Command::Explain(arguments) => connect::block_on(placement::explain(arguments)),
         Command::Move(arguments) => connect::block_on(placement::r#move(arguments)),
-        Command::Snapshot(arguments) => connect::block_on(snapshot::run(arguments)),
+        Command::Snapshot(arguments) => connect::block_on(snapshot::run(arguments, environment)),
         Command::Recover(arguments) => connect::block_on(recover::run(arguments)),
         Command::Fork(arguments) => connect::block_on(fork::run(arguments)),
         Command::Kubernetes(arguments) => connect::block_on(kubernetes::run(arguments)),

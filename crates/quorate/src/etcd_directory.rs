@@ -47,7 +47,9 @@ pub(crate) fn reject_if_etcd_data_dir(directory: &Path, config: &ReplicaConfig) 
     };
     let advice = format!(
         "it holds etcd's data; stop etcd, import the data with `quorate snapshot restore {} --skip-hash-check \
-         --data-dir {target} --name {} {list}`{cluster_hint}, and start {start}; etcd's files are kept",
+         --data-dir {target} --name {} {list}`{cluster_hint}, and start {start}; etcd's files are kept. \
+         The import raises the revision and compacts the history; if the file has etcd's last write, --keep-history \
+         keeps both",
         shell_word(&database.to_string_lossy()),
         config.name,
     );

@@ -28,7 +28,7 @@ pub mod backup {
     pub use quorate_replica::{
         Backup, BackupContents, BackupError, LoadedBackup, Restored, cluster_of, inspect, restore,
     };
-    pub use quorate_store::{SNAPSHOT_MAGIC, data_directory_around};
+    pub use quorate_store::{SNAPSHOT_MAGIC, data_directory_around, mark_unfinished_restore};
 }
 
 /// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of

@@ -297,8 +297,8 @@ pub enum OpenError {
         /// The directory.
         path: PathBuf,
     },
-    /// A restore into the directory was interrupted.
-    #[error("a restore into {path} was interrupted; run the same `quorate snapshot restore` again", path = path.display())]
+    /// A restore into the directory has failed or was interrupted.
+    #[error("a restore into {path} has failed or was interrupted; run `quorate snapshot restore` again. To start empty instead, delete UNFINISHED_RESTORE and any next.tmp in that directory", path = path.display())]
     HalfRestored {
         /// The directory.
         path: PathBuf,

@@ -26,7 +26,7 @@ mod volume;
 
 pub use disk::{
     DirectoryContents, DiskOptions, DiskStore, EtcdData, NewDirectory, OfflineDirectory, SalvageReport,
-    current_thread_catches_panics, data_directory_around,
+    current_thread_catches_panics, data_directory_around, mark_unfinished_restore,
 };
 pub use error::{OpenError, SnapshotError, StoreError, StoreFault};
 pub use identity::Identity;

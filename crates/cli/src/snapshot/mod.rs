@@ -4,6 +4,7 @@ mod destination;
 mod etcd;
 mod export;
 mod prefixes;
+mod restore;
 mod retention;
 mod save;
 mod source;
@@ -14,19 +15,18 @@ mod view;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-use clap::builder::NonEmptyStringValueParser;
 use quorate::unstable::backup::{LoadedBackup, inspect};
-use quorate::{Coordinator, MemberName};
+use quorate_config::environment::Environment;
 use quorate_import::is_etcd_file;
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
-use crate::output::{Format, Output, print_note};
-use crate::serve;
+use crate::output::{Format, Output};
 use etcd::EtcdSnapshotView;
+pub(crate) use restore::{RestoreOptions, restore};
 use retention::Retention;
 use source::BackupSource;
-use view::{BackupView, RestoredView, format_size};
+use view::BackupView;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -60,15 +60,15 @@ Examples:
 Example, on each of three hosts with its own --name and the same file and list:
   quorate snapshot restore monday.snap --data-dir /var/lib/quorate/data --name a \\
     --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3
-Then run `quorate serve` on each with the same list. For members that start with etcd's flags, give etcdutl's
---initial-cluster instead of --replicas.
+Then run `quorate serve` on each with the same list. The three flags default to the settings of `serve`, from --config and
+the QUORATE_* variables. For members that start with etcd's flags, give etcdutl's --initial-cluster instead of --replicas.
 
 Before it serves, the new cluster raises its revision and compacts the history, so that clients that resume a watch read
-the keys again. A snapshot of etcd keeps both, for a swap; if etcd has written since, add --bump-revision.
+the keys again. If the restore fails, no replica starts on the directory until a restore has succeeded.
 
-Restore each directory only once. If a replica loses its directory after the new cluster has run, do not restore that
-replica alone: it would lack writes that it acknowledged. Restore the whole cluster again, with another --token.")]
-    Restore(RestoreArguments),
+Restore each directory only once. If a replica loses its directory after the new cluster has run, start it empty. To go
+back to the backup, restore the whole cluster again, with another --token.")]
+    Restore(restore::Arguments),
     /// Convert a backup into a snapshot that etcd restores, with its keys, history, leases, users and roles
     #[command(after_help = "\
 Data that etcd cannot store, such as the catalog, is left out and listed on standard error.
@@ -86,10 +86,13 @@ struct Save {
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
-    /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files and the newest of each other cluster id. The volume must hold one more
+    /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files from this cluster. The volume must hold one more
     #[arg(long, value_name = "COUNT", conflicts_with = "force")]
     keep: Option<NonZeroUsize>,
-    /// With --keep, name the files TEXT-TIME.snap. Clusters that share a directory need different prefixes
+    /// With --keep, also count and delete the backups of other cluster ids, as from before a restore, except the newest of each. Only for a prefix that no other running cluster uses
+    #[arg(long, requires = "keep")]
+    prune_other_clusters: bool,
+    /// With --keep, name the files TEXT-TIME.snap. Clusters that share a directory can use it to tell their files apart
     #[arg(
         long,
         env = "QUORATE_BACKUP_PREFIX",
@@ -118,98 +121,7 @@ struct Inspect {
     output: Format,
 }
 
-/// [`RestoreArguments`] describes the fields.
-#[derive(Debug)]
-pub(crate) struct RestoreOptions {
-    pub(crate) file: PathBuf,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) name: String,
-    pub(crate) replicas: String,
-    pub(crate) token: Option<String>,
-    pub(crate) bump_revision: Option<u64>,
-    /// Whether the new cluster raises its revision to the clock. By default it does, except for a snapshot of etcd.
-    pub(crate) raise_revision: Option<bool>,
-    pub(crate) skip_hash_check: bool,
-    pub(crate) output: Format,
-}
-
-#[derive(Debug, clap::Args)]
-struct RestoreArguments {
-    /// The backup, or - for standard input
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// The replica's data directory, which must be missing, or empty except for etcd's data. Without --replicas, the default is NAME.etcd
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-    /// The replica's name in the list. Without --replicas, the default is `default`
-    #[arg(long, value_name = "NAME")]
-    name: Option<String>,
-    /// All replicas of the new cluster, separated by commas, as for `serve`: NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS
-    #[arg(long, value_name = "LIST", requires_all = ["name", "data_dir"])]
-    replicas: Option<String>,
-    /// Instead of --replicas, for members that start with etcd's flags: NAME=PEER_URL, separated by commas
-    #[arg(long, value_name = "LIST", conflicts_with = "replicas")]
-    initial_cluster: Option<String>,
-    /// This member's peer URL, which must match --initial-cluster
-    #[arg(long, value_name = "URLS", conflicts_with = "replicas")]
-    initial_advertise_peer_urls: Option<String>,
-    /// Gives a repeated restore of the same file and list a different cluster ID; use the same text on each replica
-    #[arg(long, visible_alias = "initial-cluster-token", value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
-    token: Option<String>,
-    /// Ignored: the log is always in the data directory
-    #[arg(long, value_name = "DIR")]
-    wal_dir: Option<PathBuf>,
-    /// Add exactly this to the revision, instead of the default raise; use the same amount on each replica
-    #[arg(long, value_name = "AMOUNT", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
-    bump_revision: Option<u64>,
-    /// Compact at the bumped revision, so that watchers read the keys again instead of missing writes
-    #[arg(long, requires = "bump_revision")]
-    mark_compacted: bool,
-    /// Keep the revision and the history. A client that resumes a watch can then miss writes
-    #[arg(long, conflicts_with = "bump_revision")]
-    keep_history: bool,
-    /// Accept an etcd database without a valid checksum, such as a stopped member's member/snap/db
-    #[arg(long)]
-    skip_hash_check: bool,
-    /// Output format
-    #[arg(long, value_enum, default_value_t)]
-    output: Format,
-}
-
-impl RestoreArguments {
-    /// Fills in etcdutl's defaults.
-    fn resolve(self) -> Result<RestoreOptions, Failure> {
-        let name = self.name.unwrap_or_else(|| "default".to_owned());
-        let data_dir = self.data_dir.unwrap_or_else(|| format!("{name}.etcd").into());
-        let (name, replicas) = match self.replicas {
-            Some(replicas) => (name, replicas),
-            None => {
-                let (list, own_urls) = (
-                    self.initial_cluster.as_deref(),
-                    self.initial_advertise_peer_urls.as_deref(),
-                );
-                quorate_config::etcd::replicas_from_etcdutl_flags(&name, list, own_urls)
-                    .map_err(Failure::Usage)?
-            }
-        };
-        if self.wal_dir.is_some() {
-            print_note("ignoring --wal-dir: the log is always in the data directory");
-        }
-        Ok(RestoreOptions {
-            file: self.file,
-            data_dir,
-            name,
-            replicas,
-            token: self.token,
-            bump_revision: self.bump_revision,
-            raise_revision: (self.keep_history || self.bump_revision.is_some()).then_some(false),
-            skip_hash_check: self.skip_hash_check,
-            output: self.output,
-        })
-    }
-}
-
-pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
     match arguments.command {
         Command::Save(save) => match save.keep {
             Some(keep) => {
@@ -217,13 +129,14 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                     directory: &save.file,
                     prefix: &save.prefix,
                     keep: keep.get(),
+                    prunes_other_clusters: save.prune_other_clusters,
                 };
                 save::run_in_directory(&retention, &save.connection).await
             }
             None => save::run(&save.file, save.force, &save.connection).await,
         },
         Command::Inspect(arguments) => run_inspect(&arguments),
-        Command::Restore(arguments) => restore(arguments.resolve()?).await,
+        Command::Restore(arguments) => restore::run(arguments, environment).await,
         Command::Export(arguments) => export::run(&arguments).await,
     }
 }
@@ -258,58 +171,4 @@ pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
     } else {
         inspect(file).map(drop).map_err(|error| source.failure(&error))
     }
-}
-
-/// Creates one replica's data directory.
-pub(crate) async fn restore(arguments: RestoreOptions) -> Result<(), Failure> {
-    let members = quorate_config::parse_replicas(&arguments.replicas, None);
-    let members = members.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
-    // Reject now what `serve` would reject later. A data directory does not depend on how the ports are protected.
-    let start = Coordinator::builder()
-        .name(&arguments.name)
-        .replicas(members.clone())
-        .open_peer_port(true)
-        .open_client_port(true)
-        .data_dir(&arguments.data_dir);
-    start.check().map_err(|error| serve::to_failure(&error))?;
-    let name = MemberName::new(arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;
-    target::warn_if_misplaced(&arguments.data_dir);
-    let token = arguments.token.unwrap_or_default();
-    let source = BackupSource::open(&arguments.file, Some(&arguments.data_dir))?;
-    let is_import = is_etcd_file(source.path());
-    let mut backup = if is_import {
-        let snapshot = etcd::read(&source, arguments.skip_hash_check)?;
-        let origin = snapshot.origin();
-        LoadedBackup::imported(snapshot.image, &origin)
-    } else {
-        LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?
-    };
-    let raises_revision = arguments.raise_revision.unwrap_or(!is_import);
-    if raises_revision {
-        backup = backup.with_raised_revisions();
-    }
-    if let Some(amount) = arguments.bump_revision {
-        let too_large = || Failure::Usage(format!("--bump-revision: {amount} is too large; try 1000000000"));
-        backup = backup.with_bumped_revisions(amount).ok_or_else(too_large)?;
-    }
-    if is_import {
-        print_note(&format!(
-            "writing the data directory; keys and history take {} of memory, and puts are rejected unless \
-             --quota-backend-bytes is above that",
-            format_size(backup.image().kv_bytes())
-        ));
-    }
-    // The process ends soon, and that frees a large state much faster.
-    let backup = std::mem::ManuallyDrop::new(backup);
-    let restored = backup.restore(&arguments.data_dir, &name, &members, &token).await;
-    let restored = restored.map_err(|error| source.failure(&error))?;
-    let view = RestoredView::of(
-        &name,
-        &arguments.data_dir,
-        &restored,
-        backup.image().kv_revision(),
-        raises_revision,
-    );
-    let format = arguments.output;
-    Output { format }.print(&view, || view.show())
 }

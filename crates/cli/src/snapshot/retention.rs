@@ -3,8 +3,9 @@
 //! A backup is deleted only if `keep` later ones exist, so saves that run together never delete each other's
 //! last one. Names in the future are neither counted nor deleted: after a wrong clock they would displace new backups.
 //!
-//! The newest backup of each cluster id stays. A cluster that has lost its volumes starts empty under a new id, and its
-//! backups must not displace the last one with the data.
+//! The backups of other cluster ids stay, because nothing tells a predecessor from a cluster that shares the directory.
+//! If the user has them pruned, the newest of each stays: a cluster that has lost its volumes starts empty under a new
+//! id, and its backups must not displace the last one with the data.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,7 @@ pub(super) struct Retention<'a> {
     pub(super) directory: &'a Path,
     pub(super) prefix: &'a str,
     pub(super) keep: usize,
+    pub(super) prunes_other_clusters: bool,
 }
 
 impl Retention<'_> {
@@ -66,27 +68,34 @@ impl Retention<'_> {
         Ok(names)
     }
 
-    /// Deletes all but the newest `keep` backups up to `time`, and what killed saves have left. Returns the names of
-    /// the older backups that stay, because each may be the newest of its cluster.
-    pub(super) fn prune(&self, time: SystemTime) -> io::Result<Vec<String>> {
-        self.prune_by(time, cluster_of)
+    /// Deletes all but the newest `keep` backups of the cluster `own` up to `time`, and what killed saves have left.
+    /// Returns the names of the files that stay in addition, newest first.
+    pub(super) fn prune(&self, own: ClusterId, time: SystemTime) -> io::Result<Vec<String>> {
+        self.prune_by(own, time, cluster_of)
     }
 
     fn prune_by(
         &self,
+        own: ClusterId,
         time: SystemTime,
         cluster_of: impl Fn(&Path) -> Option<ClusterId>,
     ) -> io::Result<Vec<String>> {
         remove_abandoned(self.directory, |target| self.is_backup(target));
-        let (mut clusters, mut spared) = (BTreeSet::new(), Vec::new());
-        for (newer, name) in self.list(time)?.into_iter().rev().enumerate() {
+        let (mut clusters, mut counted, mut spared) = (BTreeSet::new(), 0, Vec::new());
+        for name in self.list(time)?.into_iter().rev() {
             let path = self.directory.join(&name);
             let cluster = cluster_of(&path);
+            if cluster != Some(own) && !self.prunes_other_clusters {
+                // Another save may just have deleted it.
+                spared.extend(path.exists().then_some(name));
+                continue;
+            }
             // Files that this user may not read can be good backups, so they count as one more cluster.
             let is_denied =
                 || fs::File::open(&path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
             let is_newest = (cluster.is_some() || is_denied()) && clusters.insert(cluster);
-            if newer < self.keep {
+            counted += 1;
+            if counted <= self.keep {
                 continue;
             }
             if is_newest {
@@ -103,9 +112,12 @@ impl Retention<'_> {
         Ok(spared)
     }
 
-    /// What to do if another backup does not fit.
-    pub(super) fn advice_when_full(&self, time: SystemTime) -> String {
+    /// What to do if another backup does not fit. `spared` is the number of files that stay in addition to `keep`.
+    pub(super) fn advice_when_full(&self, time: SystemTime, spared: usize) -> String {
         match self.list(time).map_or(0, |backups| backups.len()) {
+            _ if spared > 0 => format!(
+                "enlarge the volume, lower --keep, or delete some of the {spared} backups of other cluster ids"
+            ),
             0 | 1 => "enlarge the volume, or free space on it".to_owned(),
             held => format!(
                 "a new backup must fit beside the kept ones, so lower --keep below {held}, or enlarge the volume"
@@ -124,28 +136,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_backup_of_each_cluster_stays() {
+    fn other_clusters_keep_all_backups_or_on_request_the_newest() {
         let time = |day: usize| UNIX_EPOCH + Duration::from_secs(day as u64 * 86_400);
         let cluster_of = |path: &Path| fs::read_to_string(path).ok()?.parse().ok().map(ClusterId);
-        for (clusters, want_spared, want_left) in [
-            (["1", "1", "1", "1", "1"], vec![], 2),
-            (["1", "1", "2", "2", "2"], vec![1], 3),
-            (["1", "1", "1", "1", "2"], vec![], 2),
-            (["1", "2", "junk", "3", "3"], vec![1, 0], 4),
-            (["1", "1", "1", "junk", "junk"], vec![2], 3),
+        // The saving cluster is 9.
+        for (clusters, prunes_other_clusters, want_spared, want_left) in [
+            (["9", "9", "9", "9", "9"], false, vec![], 2),
+            (["1", "1", "9", "9", "9"], false, vec![1, 0], 4),
+            (["9", "9", "1", "1", "9"], false, vec![3, 2], 4),
+            (["junk", "9", "9", "junk", "9"], false, vec![3, 0], 4),
+            (["1", "1", "9", "9", "9"], true, vec![1], 3),
+            (["1", "1", "1", "1", "9"], true, vec![], 2),
+            (["1", "2", "junk", "9", "9"], true, vec![1, 0], 4),
+            (["9", "9", "9", "junk", "junk"], true, vec![2], 3),
         ] {
             let directory = tempfile::tempdir().unwrap();
             let retention = Retention {
                 directory: directory.path(),
                 prefix: "quorate",
                 keep: 2,
+                prunes_other_clusters,
             };
             for (day, cluster) in clusters.iter().enumerate() {
                 fs::write(retention.path_at(time(day)), cluster).unwrap();
             }
             let want_spared = Vec::from_iter(want_spared.into_iter().map(|day| retention.name_at(time(day))));
             assert_eq!(
-                retention.prune_by(time(9), cluster_of).unwrap(),
+                retention.prune_by(ClusterId(9), time(9), cluster_of).unwrap(),
                 want_spared,
                 "{clusters:?}"
             );
@@ -167,6 +184,7 @@ mod tests {
                 directory: directory.path(),
                 prefix: "quorate",
                 keep,
+                prunes_other_clusters: false,
             };
             let day = |day| retention.name_at(time(day));
             assert_eq!(day(1), "quorate-19700102T000000Z.snap");
@@ -180,7 +198,9 @@ mod tests {
             for name in (1..=4).map(day).chain(others.clone()) {
                 fs::write(directory.path().join(name), "").unwrap();
             }
-            retention.prune(time(now)).unwrap();
+            retention
+                .prune_by(ClusterId(1), time(now), |_| Some(ClusterId(1)))
+                .unwrap();
             let entries = fs::read_dir(directory.path()).unwrap();
             let mut remaining: Vec<_> = entries
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())

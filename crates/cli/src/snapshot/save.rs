@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate::unstable::backup::{BackupContents, LoadedBackup};
 use quorate_client::{SnapshotDownload, v1};
-use quorate_types::format_error_chain;
+use quorate_types::{ClusterId, format_error_chain};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -67,26 +67,31 @@ pub(super) async fn run_in_directory(
     }
     let save = async |download: &mut SnapshotDownload| {
         let began = SystemTime::now();
+        let cluster = ClusterId::from_bytes(&download.summary().cluster_id);
+        let cluster =
+            cluster.ok_or_else(|| Failure::Failed("the leader's summary has no cluster id".to_owned()))?;
         // An old backup that cannot be deleted must not prevent a new one. The second pruning reports it.
-        let _ = retention.prune(began);
+        let spared = retention.prune(cluster, began).map_or(0, |spared| spared.len());
         let failed = |error: io::Error| match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Failure::Failed(format!(
                 "cannot write a backup in {name}: {error}; {}",
-                retention.advice_when_full(began)
+                retention.advice_when_full(began, spared)
             )),
             _ => io_failure("write a backup in", directory, &error),
         };
         let (temporary, backup) = receive_verified(download, &retention.path_at(began), failed).await?;
         let time = persist_under_free_name(&temporary, retention).await;
         let time = time.map_err(failed)?;
-        Ok((time, BackupView::of(&retention.path_at(time), &backup)))
+        Ok((cluster, time, BackupView::of(&retention.path_at(time), &backup)))
     };
-    let (time, view) = with_download(connection, save).await?;
+    let (cluster, time, view) = with_download(connection, save).await?;
     connection.output().print(&view, || view.show())?;
-    let spared = retention.prune(time);
-    for name in spared.map_err(|error| io_failure("delete old backups in", directory, &error))? {
+    let spared = retention.prune(cluster, time);
+    let spared = spared.map_err(|error| io_failure("delete old backups in", directory, &error))?;
+    if let Some(newest) = spared.first() {
         print_note(&format!(
-            "kept {name}, the newest backup of another cluster id; delete it when you no longer need that data"
+            "backups of other cluster ids that stay: {}, up to {newest}; delete them when no cluster needs that data",
+            spared.len()
         ));
     }
     Ok(())

@@ -7,7 +7,7 @@ use quorate::unstable::backup::data_directory_around;
 use crate::output::print_note;
 
 /// The variable by which the container image and the Kubernetes manifests set the data directory of `serve`.
-const DATA_DIR_VARIABLE: &str = "QUORATE_DATA_DIR";
+pub(super) const DATA_DIR_VARIABLE: &str = "QUORATE_DATA_DIR";
 
 /// Warns but does not fail, because a restored directory may be moved into place afterwards.
 pub(super) fn warn_if_misplaced(target: &Path) {

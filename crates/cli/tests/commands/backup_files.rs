@@ -120,9 +120,41 @@ async fn old_backups_are_deleted_even_if_the_output_is_closed() {
     let cluster = TestCluster::start(1).await;
     let directory = tempfile::tempdir().unwrap();
     let old = directory.path().join("quorate-20200101T000000Z.snap");
-    fs::write(&old, "").unwrap();
+    cluster.succeeds(&["snapshot", "save", text(&old)]);
     let saved =
         run_with_closed_output(cluster.command(&["snapshot", "save", text(directory.path()), "--keep", "1"]));
     assert!(saved.code == Some(0) && !old.exists(), "{saved:?}");
     assert_eq!(file_names(directory.path()).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backups_of_another_cluster_are_pruned_only_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let theirs = ["quorate-20200101T000000Z.snap", "quorate-20200102T000000Z.snap"];
+    let other = TestCluster::start(1).await;
+    for name in theirs {
+        other.succeeds(&["snapshot", "save", text(&directory.path().join(name))]);
+    }
+    drop(other);
+
+    let cluster = TestCluster::start(1).await;
+    for (flags, want) in [
+        (&[][..], &theirs[..]),
+        (&[], &theirs),
+        (&["--prune-other-clusters"], &theirs[1..]),
+    ] {
+        let saved = cluster.run(
+            &[
+                &["snapshot", "save", text(directory.path()), "--keep", "1"],
+                flags,
+            ]
+            .concat(),
+        );
+        assert!(
+            saved.code == Some(0) && saved.err.contains("other cluster ids"),
+            "{saved:?}"
+        );
+        let names = file_names(directory.path());
+        assert_eq!(names[..names.len() - 1], *want, "{flags:?}");
+    }
 }

@@ -6,12 +6,18 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::test_cluster::{TestCluster, file_names, quorate, run, run_quorate};
+use crate::test_cluster::{TestCluster, file_names, quorate, run, run_quorate, words};
 
 const REPLICAS: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9"; // Three ports each.
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
+}
+
+/// Asserts that a failed restore has left only its marker, and removes that.
+fn assert_only_marked(target: &Path, case: &str) {
+    assert_eq!(file_names(target), ["UNFINISHED_RESTORE"], "{case}");
+    fs::remove_dir_all(target).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,7 +94,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
                 "{case}: {output:?}"
             );
         }
-        assert!(!target.exists(), "{case}");
+        assert_only_marked(&target, case);
     }
     for path in ["none.snap", "directory"] {
         let path = path_of(path);
@@ -122,7 +128,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
         let output = run_quorate(&arguments);
         output.assert_failed(2, &arguments);
         assert!(output.err.contains(want), "{case}: {output:?}");
-        assert!(!target.exists(), "{case}");
+        assert_only_marked(&target, case);
     }
     let data = cluster.local.processes()[0].data_dir();
     for (case, directory) in [("in use", data.as_path()), ("not empty", scratch.path())] {
@@ -131,6 +137,10 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
         output.assert_failed(1, &arguments);
         assert!(output.err.contains("is not empty"), "{case}: {output:?}");
     }
+    assert!(
+        !data.join("UNFINISHED_RESTORE").exists(),
+        "a replica's directory is not marked"
+    );
     let arguments = restore(text(&good), text(&target), "b", REPLICAS);
     let output = run_quorate(&arguments);
     assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
@@ -355,7 +365,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
         let output = run_quorate(&restore_args);
         output.assert_failed(1, &restore_args);
         assert!(output.err.contains(want), "{output:?}");
-        assert_eq!(file_names(directory.path()), ["etcd.db"]);
+        assert_only_marked(&target, want);
     }
     let running_etcd = fs::File::open(&file).unwrap();
     running_etcd.lock().unwrap();
@@ -375,7 +385,9 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
     }
     assert_eq!(json(&restore_args), unchecked);
     assert_eq!(unchecked["content_digest"], found["content_digest"]);
-    assert_eq!(unchecked["raises_revision"], false);
+    assert_eq!(unchecked["raises_revision"], true);
+    fs::remove_dir_all(&target).unwrap();
+    assert_eq!(json(&with(&["--keep-history"]))["raises_revision"], false);
     fs::remove_dir_all(&target).unwrap();
 
     for flags in [
@@ -386,7 +398,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
         &["--bump-revision", "9223372036854775807", "--mark-compacted"],
     ] {
         assert_eq!(run_quorate(&with(flags)).code, Some(2), "{flags:?}");
-        assert!(!target.exists(), "{flags:?}");
+        assert!(!target.join("IDENTITY").exists(), "{flags:?}");
     }
     let bumped = json(&with(&["--bump-revision", "1000", "--mark-compacted"]));
     assert_eq!(bumped["etcd_revision"], 1011);
@@ -436,4 +448,61 @@ fn a_restore_into_the_wrong_directory_causes_a_warning() {
         "{warnings}"
     );
     assert!(!warnings.contains("`quorate serve` uses"), "{warnings}");
+}
+
+#[test]
+fn a_restore_takes_what_its_flags_omit_from_the_settings_of_serve() {
+    let snapshot = include_bytes!("../../../import/tests/snapshots/etcd-3.5.db");
+    let (list, both) = (
+        format!("QUORATE_REPLICAS={REPLICAS}"),
+        "QUORATE_CONFIG=full.toml QUORATE_DATA_DIR=variable",
+    );
+    let listed = format!("{list} QUORATE_NAME=c QUORATE_DATA_DIR=variable");
+    for (variables, flags, want) in [
+        ("QUORATE_CONFIG=full.toml", "", Some("file is replica b (node 2)")),
+        (
+            "",
+            "--config full.toml --name a",
+            Some("file is replica a (node 1)"),
+        ),
+        (both, "", Some("variable is replica b (node 2)")),
+        (both, "--data-dir flag", Some("flag is replica b (node 2)")),
+        (&listed, "", Some("variable is replica c (node 3)")),
+        ("", "", Some("default.etcd is replica default (node 1)")),
+        ("QUORATE_CONFIG=partial.toml", "", None),
+        ("QUORATE_DATA_DIR=variable", "", None),
+        (
+            "QUORATE_CONFIG=full.toml",
+            "--name a --initial-cluster a=http://127.0.0.1:2",
+            None,
+        ),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: &[u8]| fs::write(directory.path().join(name), content).unwrap();
+        let partial = format!(
+            "name = 'b'\nreplicas = {:?}\n",
+            Vec::from_iter(REPLICAS.split(','))
+        );
+        write("etcd.db", snapshot);
+        write("partial.toml", partial.as_bytes());
+        write("full.toml", format!("{partial}data_dir = 'file'\n").as_bytes());
+        let mut command = quorate(&words(&format!("snapshot restore etcd.db {flags}")));
+        command.current_dir(directory.path());
+        command.envs(
+            variables
+                .split(' ')
+                .filter_map(|variable| variable.split_once('=')),
+        );
+        let output = run(command);
+        if let Some(want) = want {
+            assert!(output.out.contains(want), "{variables} {flags}: {output:?}");
+        } else {
+            output.assert_failed(2, &[variables, flags]);
+            assert!(output.err.contains("with --data-dir"), "{output:?}");
+            assert_eq!(
+                file_names(directory.path()),
+                ["etcd.db", "full.toml", "partial.toml"]
+            );
+        }
+    }
 }

@@ -8,6 +8,7 @@
 //! snapshots/   <term>-<leader>-<index>.snap, *.tmp while being written, *.part while being received
 //! facts.sled/  the metadata database: a copy of the identity, the snapshot manifest, memberships
 //! next/        a complete replacement for all of the above; next.tmp/ while it is being built
+//! UNFINISHED_RESTORE  an empty file, from the start of a restore until its success
 //! before-*/    the contents that a replacement displaced
 //! member       etcd's files until the first write, and then a file that keeps etcd out
 //! ```

@@ -57,7 +57,7 @@ fn resolve(path: &Path) -> Option<PathBuf> {
 }
 
 /// Whether `root` belongs to a cluster, or a restore into it was interrupted.
-fn holds_data(root: &Path) -> bool {
+pub(super) fn holds_data(root: &Path) -> bool {
     let has_cluster = |root: &Path| {
         let directory = DirectoryPaths::new(root);
         match directory.read_identity() {

@@ -25,6 +25,7 @@ use super::own_files::OwnFiles;
 use super::permissions::any_user_can_enter;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, prepare_directory};
 use super::reserve::Reserve;
+use super::restore_marker;
 use super::salvage::SalvageReport;
 use super::snapshot_dir::{SnapshotFiles, SnapshotScan, position_of, scan};
 use crate::error::{OpenError, SnapshotError};
@@ -121,6 +122,7 @@ pub(super) fn check_directory(
 /// Opens the directory and increments its boot count.
 pub(super) fn open_directory(root: &Path, options: DiskOptions) -> Result<OpenedDirectory, OpenError> {
     misplaced::fail_if_data_is_in_ancestor_or_child(root)?;
+    restore_marker::fail_if_marked(root)?;
     let (directory, lock) = prepare_directory(root)?;
     let reserve = options.has_reserve.then(|| Reserve::open(root)).transpose();
     let reserve = reserve.map_err(|error| OpenError::io("opening", root, error))?;

@@ -12,14 +12,16 @@ use super::options::DiskOptions;
 use super::permissions;
 use super::replacement::{NEXT_DIR, NEXT_TMP_DIR, remove_tree, replace};
 use super::reserve::{RESERVE_DIR, RESERVE_FILE};
+use super::restore_marker::{self, RESTORE_MARKER};
 use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
 /// Entries that an empty directory may have, besides etcd's: leftovers of an earlier attempt, `lost+found` and
 /// generated certificates.
-const IGNORED_ENTRIES: [&str; 6] = [
+const IGNORED_ENTRIES: [&str; 7] = [
     "LOCK",
+    RESTORE_MARKER,
     RESERVE_FILE,
     RESERVE_DIR,
     NEXT_TMP_DIR,
@@ -97,7 +99,8 @@ impl NewDirectory {
             .map_err(|error| OpenError::io("renaming", &from, error))?;
         let replaced = sync_directory(&self.root)
             .map_err(|error| OpenError::io("syncing", &self.root, error))
-            .and_then(|()| replace(&self.root, &next, &self.identity));
+            .and_then(|()| replace(&self.root, &next, &self.identity))
+            .inspect(|_| restore_marker::remove(&self.root));
         self.lock = None;
         replaced.map_err(|cause| OpenError::HalfReplaced {
             path: self.root.clone(),

@@ -21,6 +21,10 @@ spec:
           restartPolicy: Never
           {{- /* Verifying a backup loads the whole state, so it needs a replica's memory. */}}
           {{- $args := list "snapshot" "save" "/backup" (print "--keep=" (int64 .Values.backup.keep)) "--output=json" "--deadline-ms=60s" }}
+          {{- /* On the chart's own claim, another cluster id can only be a predecessor, as before a restore. */}}
+          {{- if not .Values.backup.existingClaim }}
+          {{- $args = append $args "--prune-other-clusters" }}
+          {{- end }}
           {{- /* Other releases may use an existing claim too. Each prunes only the files with its prefix. */}}
           {{- $prefix := dict "QUORATE_BACKUP_PREFIX" (printf "$(NAMESPACE).%s" (include "quorate.name" .)) }}
           {{- $env := empty .Values.backup.existingClaim | ternary dict $prefix }}

@@ -95,7 +95,7 @@ async fn a_damaged_snapshot_is_never_restored_without_its_backup() {
             let output = host.quorate("snapshot restore file --skip-hash-check --data-dir new");
             output.assert_failed(1, &[]);
             assert!(output.err.contains(reason), "byte {at}: {output:?}");
-            assert!(!host.path("new").exists());
+            assert!(!host.path("new/IDENTITY").exists());
         }
     }
 }

@@ -48,7 +48,7 @@ async fn a_volume_is_restored_once_and_recovered_once() {
     let cluster = TestCluster::start(1).await;
     let backups = tempfile::tempdir().unwrap();
     let old = backups.path().join("quorate-20200101T000000Z.snap");
-    fs::write(&old, "").unwrap();
+    cluster.succeeds(&["snapshot", "save", old.to_str().unwrap()]);
     let saved = cluster.run(&[
         "snapshot",
         "save",
