@@ -49,7 +49,8 @@ pub use object_id::{
 };
 pub use pool::command::{PoolChange, PoolCommand, RunReport};
 pub use pool::row::{
-    ITEM_VALUE_BYTES_MAX, POOL_WEIGHT_MAX, POOLS_MAX, PoolItem, TOTAL_BYTES_MAX as POOLS_BYTES_MAX,
+    ITEM_VALUE_BYTES_MAX, ITEMS_MAX as POOL_ITEMS_MAX, POOL_WEIGHT_MAX, POOLS_MAX, PoolItem,
+    TOTAL_BYTES_MAX as POOLS_BYTES_MAX, item_bytes as pool_item_bytes,
 };
 pub use reads::health::{SetAsideWork, SickWorker};
 pub use reads::pools::{PoolSummary, PoolView};

@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use quorate_coordinator::{PoolView, check_item_value, check_pool_item};
+use bytes::Bytes;
+use quorate_coordinator::{
+    POOL_ITEMS_MAX, POOLS_BYTES_MAX, PoolView, check_item_value, check_pool_item, pool_item_bytes,
+};
 use quorate_host::BoxFuture;
 use quorate_state::truncated;
 
 use crate::leader_guard::LeaderGuard;
 use crate::store::error::StoreError;
+use crate::store::snapshot::Snapshot;
 use crate::store::transaction::Transaction;
 
 /// These keep a batch short, so that other writes do not wait long behind it.
@@ -57,19 +61,61 @@ impl ItemSpec {
     }
 
     /// What the stored item lacks, if anything.
-    fn into_step(mut self, pool: Option<&PoolView>) -> Option<Step> {
-        let stored = pool.and_then(|pool| {
-            let (item, work) = (pool.item(&self.key)?, pool.work_of(&self.key)?);
-            Some((item.payload, pool.work_state(work)?.weight, pool.item_value(work)))
-        });
-        let Some((payload, weight, value)) = stored else {
-            return Some(Step::Put(self));
+    fn into_step(mut self, stored: Option<StoredItem>) -> Option<(Step, Growth)> {
+        let Some(stored) = stored else {
+            let bytes = pool_item_bytes(&self.key, &self.payload) + self.value.as_ref().map_or(0, Vec::len);
+            return Some((Step::Put(self), Growth::new(1, 0, bytes)));
         };
-        self.value.take_if(|wanted| wanted[..] == value[..]);
-        if payload[..] != self.payload[..] || weight != self.weight.max(1) {
-            return Some(Step::Put(self));
-        }
-        Some(Step::SetValue(self.key, self.value?))
+        self.value.take_if(|wanted| wanted[..] == stored.value[..]);
+        let value_bytes = self.value.as_ref().map_or(stored.value.len(), Vec::len);
+        let growth = Growth::new(
+            0,
+            stored.bytes(&self.key),
+            pool_item_bytes(&self.key, &self.payload) + value_bytes,
+        );
+        let step = if stored.payload[..] == self.payload[..] && stored.weight == self.weight.max(1) {
+            Step::SetValue(self.key, self.value?)
+        } else if value_bytes < stored.value.len() {
+            Step::SetValueAndPut(self)
+        } else {
+            Step::Put(self)
+        };
+        Some((step, growth))
+    }
+}
+
+struct StoredItem {
+    payload: Bytes,
+    weight: u64,
+    value: Bytes,
+}
+
+impl StoredItem {
+    /// `None` also for a deleted item that is still stopping.
+    fn read(pool: &PoolView, key: &str) -> Option<Self> {
+        let (item, work) = (pool.item(key)?, pool.work_of(key)?);
+        Some(Self {
+            payload: item.payload,
+            weight: pool.work_state(work)?.weight,
+            value: pool.item_value(work),
+        })
+    }
+
+    fn bytes(&self, key: &str) -> usize {
+        pool_item_bytes(key, &self.payload) + self.value.len()
+    }
+}
+
+/// What a step adds to the numbers that the limits of pools bound.
+struct Growth {
+    items: i64,
+    bytes: i64,
+}
+
+impl Growth {
+    fn new(items: i64, bytes_before: usize, bytes_after: usize) -> Self {
+        let bytes = bytes_after as i64 - bytes_before as i64;
+        Self { items, bytes }
     }
 }
 
@@ -77,33 +123,37 @@ enum Step {
     Delete(String),
     /// The value goes into the same transaction, so that no owner starts without it.
     Put(ItemSpec),
+    /// The value shrinks, and the payload may need that room.
+    SetValueAndPut(ItemSpec),
     SetValue(String, Vec<u8>),
 }
 
 impl Step {
-    fn key(&self) -> &str {
+    fn bytes(&self) -> usize {
         match self {
-            Self::Delete(key) | Self::Put(ItemSpec { key, .. }) | Self::SetValue(key, _) => key,
+            Self::Delete(key) => key.len(),
+            Self::Put(item) | Self::SetValueAndPut(item) => {
+                item.key.len() + item.payload.len() + item.value.as_ref().map_or(0, Vec::len)
+            }
+            Self::SetValue(key, value) => key.len() + value.len(),
         }
     }
 
-    fn bytes(&self) -> usize {
-        let content = match self {
-            Self::Delete(_) => 0,
-            Self::Put(item) => item.payload.len() + item.value.as_ref().map_or(0, Vec::len),
-            Self::SetValue(_, value) => value.len(),
-        };
-        self.key().len() + content
-    }
-
     fn add_to(&self, tx: &mut Transaction<'_>, pool: &str) {
+        let set_value = |tx: &mut Transaction<'_>, item: &ItemSpec| {
+            if let Some(value) = &item.value {
+                tx.set_item_value(pool, &item.key, value);
+            }
+        };
         match self {
             Self::Delete(key) => tx.delete_item(pool, key),
             Self::Put(item) => {
                 tx.put_item(pool, &item.key, &item.payload, item.weight);
-                if let Some(value) = &item.value {
-                    tx.set_item_value(pool, &item.key, value);
-                }
+                set_value(tx, item);
+            }
+            Self::SetValueAndPut(item) => {
+                set_value(tx, item);
+                tx.put_item(pool, &item.key, &item.payload, item.weight);
             }
             Self::SetValue(key, value) => tx.set_item_value(pool, key, value),
         }
@@ -114,7 +164,8 @@ impl LeaderGuard {
     /// Makes the items of a pool whose keys start with `prefix` equal to `items`: it deletes the others, and puts those
     /// that are missing or differ. An item that is already right keeps running.
     ///
-    /// It checks every item first, and then commits in batches, so it is not atomic. After an error, or in a new term,
+    /// If an item is invalid, or the set does not fit into the limits of pools, it fails and changes nothing.
+    /// Otherwise it commits in batches, so it is not atomic. After an error, or in a new term,
     /// call it again. Calls whose prefixes overlap must not run at the same time, or they can leave a mix of their sets.
     /// So call it from one leader task, which follows the rows that define the set.
     ///
@@ -147,33 +198,15 @@ impl LeaderGuard {
             let wanted = by_key(pool, prefix, items)?;
             // An earlier call that was dropped can have a batch in flight. This empty one commits after it.
             self.commit_steps(pool, &[]).await?;
-            let stored = self.store().read_local()?.0.pool(pool);
-            let steps = plan(stored, prefix, wanted);
+            let steps = plan(&self.store().read_local()?, pool, prefix, wanted)?;
             let mut rest = &steps[..];
             while !rest.is_empty() {
                 let (batch, later) = rest.split_at(batch_length(rest));
-                self.commit_batch(pool, batch).await?;
+                self.commit_steps(pool, batch).await?;
                 rest = later;
             }
             Ok(())
         })
-    }
-
-    /// Halves a batch that exceeds a limit of the pools, so that the error names the item that does not fit.
-    async fn commit_batch(&self, pool: &str, mut batch: &[Step]) -> Result<(), StoreError> {
-        let mut length = batch.len();
-        while !batch.is_empty() {
-            let (part, rest) = batch.split_at(length.min(batch.len()));
-            match (self.commit_steps(pool, part).await, part) {
-                (Ok(()), _) => batch = rest,
-                (Err(StoreError::Invalid(why)), [step]) => {
-                    return Err(StoreError::invalid_item(pool, step.key(), why));
-                }
-                (Err(StoreError::Invalid(_)), _) => length = part.len() / 2,
-                (Err(error), _) => return Err(error),
-            }
-        }
-        Ok(())
     }
 
     async fn commit_steps(&self, pool: &str, steps: &[Step]) -> Result<(), StoreError> {
@@ -203,20 +236,48 @@ fn by_key(pool: &str, prefix: &str, items: Vec<ItemSpec>) -> Result<BTreeMap<Str
     Ok(wanted)
 }
 
-/// The deletions come first, because they make room for the puts.
-fn plan(pool: Option<PoolView>, prefix: &str, wanted: BTreeMap<String, ItemSpec>) -> Vec<Step> {
+/// The steps that free room come first, so no step exceeds a limit that the result keeps.
+fn plan(
+    snapshot: &Snapshot,
+    name: &str,
+    prefix: &str,
+    wanted: BTreeMap<String, ItemSpec>,
+) -> Result<Vec<Step>, StoreError> {
+    let pool = snapshot.0.pool(name);
+    let stored = |key: &str| StoredItem::read(pool.as_ref()?, key);
     let mut steps = Vec::new();
-    if let Some(pool) = &pool {
-        let keys = pool.items(prefix, None).map(|item| item.key);
-        let unwanted = keys.filter(|key| !wanted.contains_key(key) && pool.has_item(key));
-        steps.extend(unwanted.map(Step::Delete));
+    for item in pool.iter().flat_map(|pool| pool.items(prefix, None)) {
+        if !wanted.contains_key(&item.key)
+            && let Some(unwanted) = stored(&item.key)
+        {
+            let growth = Growth::new(-1, unwanted.bytes(&item.key), 0);
+            steps.push((Step::Delete(item.key), growth));
+        }
     }
     steps.extend(
         wanted
-            .into_values()
-            .filter_map(move |item| item.into_step(pool.as_ref())),
+            .into_iter()
+            .filter_map(|(key, item)| item.into_step(stored(&key))),
     );
-    steps
+    steps.sort_by_key(|(_, growth)| growth.bytes > 0);
+
+    let mut items = pool.as_ref().map_or(0, PoolView::item_count) as i64;
+    let mut bytes = snapshot.0.pool_sizes().sum::<u64>() as i64;
+    for (_, growth) in &steps {
+        items += growth.items;
+        bytes += growth.bytes;
+    }
+    let excess = if items > POOL_ITEMS_MAX as i64 {
+        format!("the pool would have {items} items, and at most {POOL_ITEMS_MAX} are allowed")
+    } else if bytes > POOLS_BYTES_MAX as i64 {
+        format!("all pools would have {bytes} bytes, and at most {POOLS_BYTES_MAX} are allowed")
+    } else {
+        return Ok(steps.into_iter().map(|(step, _)| step).collect());
+    };
+    Err(StoreError::Invalid(format!(
+        "the set does not fit into the pool {:?}, so nothing was changed: {excess}",
+        truncated(name)
+    )))
 }
 
 /// At least 1, because every valid item fits into a batch.

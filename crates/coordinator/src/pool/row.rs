@@ -11,7 +11,8 @@ use crate::work::{drains, faults, policy};
 
 /// The limit on the number of pools.
 pub const POOLS_MAX: usize = 256;
-pub(crate) const ITEMS_MAX: usize = 100_000;
+/// The limit on the number of items in one pool.
+pub const ITEMS_MAX: usize = 100_000;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 /// The limit on the size of an item's value.
 pub const ITEM_VALUE_BYTES_MAX: usize = 1 << 10;
@@ -47,8 +48,13 @@ pub struct PoolItem {
 
 impl PoolItem {
     pub(crate) fn bytes(&self) -> u64 {
-        (self.key.len() + self.payload.len() + ITEM_OVERHEAD_BYTES) as u64
+        item_bytes(&self.key, &self.payload) as u64
     }
+}
+
+/// What an item counts towards the limit on the size of all pools, apart from its value.
+pub fn item_bytes(key: &str, payload: &[u8]) -> usize {
+    key.len() + payload.len() + ITEM_OVERHEAD_BYTES
 }
 
 pub(crate) struct ItemValue {

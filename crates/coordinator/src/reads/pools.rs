@@ -103,6 +103,11 @@ impl PoolView {
         self.pool.id
     }
 
+    /// The number of items, without the deleted ones.
+    pub fn item_count(&self) -> u64 {
+        self.pool.items
+    }
+
     /// Counts the items and workers, without reading the items that are in order.
     pub fn summary(&self) -> PoolSummary {
         let set_aside = work::row::set_aside(&self.metadata.rows).count() as u64;

@@ -5,6 +5,7 @@ use quorate::{
 };
 use quorate_client::Worker;
 use quorate_client::v1::pool_item::State;
+use quorate_coordinator::{POOL_ITEMS_MAX, POOLS_BYTES_MAX, pool_item_bytes};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -295,7 +296,7 @@ async fn an_invalid_item_is_named_and_nothing_is_synced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_of_the_pools_names_the_item_that_does_not_fit() {
+async fn a_set_that_needs_one_pool_too_many_is_rejected() {
     let coordinator = start().await;
     let fill = write(coordinator.leader(), |tx| {
         for number in 0..quorate_coordinator::POOLS_MAX {
@@ -305,5 +306,56 @@ async fn a_limit_of_the_pools_names_the_item_that_does_not_fit() {
     fill.await.unwrap();
     let specs = ["a", "b", "c"].map(|key| ItemSpec::new(key, ""));
     let result = coordinator.leader().sync_items("pool", "", specs).await;
-    assert_invalid(result, &[r#"item "a" of the pool "pool""#, "list of pools"]);
+    assert_invalid(result, &["list of pools"]);
+}
+
+async fn keys(coordinator: &TestCoordinator, prefix: &str) -> Vec<String> {
+    let listed = items(coordinator, prefix).await;
+    listed.into_iter().map(|item| item.key).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_with_one_item_too_many_changes_nothing() {
+    let coordinator = start().await;
+    let leader = coordinator.leader();
+    // The item outside the prefix counts, and the one that the set replaces does not.
+    put_item(leader, "other").await;
+    put_item(leader, "feed/old").await;
+    let specs = (0..POOL_ITEMS_MAX).map(|number| ItemSpec::new(format!("feed/{number}"), ""));
+    let result = leader.sync_items("pool", "feed/", specs).await;
+    assert_invalid(result, &["would have 100001 items", "nothing was changed"]);
+    assert_eq!(keys(&coordinator, "").await, ["feed/old", "other"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_may_take_the_last_byte_of_the_pools_but_no_more() {
+    const FULL_BYTES: usize = 64 << 10;
+    let coordinator = start().await;
+    let leader = coordinator.leader();
+    let spec = |key: &str, bytes: usize| ItemSpec::new(key, vec![0_u8; bytes - pool_item_bytes(key, &[])]);
+    let filler = (1..POOLS_BYTES_MAX / FULL_BYTES).map(|number| spec(&number.to_string(), FULL_BYTES));
+    leader.sync_items("filler", "", filler).await.unwrap();
+    let (half, value) = (FULL_BYTES / 2, [1_u8; 100]);
+    let sync = |specs: [ItemSpec; 2]| leader.sync_items("pool", "", specs);
+    sync([spec("a", half - 100).value(value), spec("b", half)])
+        .await
+        .unwrap();
+
+    // The value that "a" keeps counts too.
+    let result = sync([spec("a", half - 99), spec("c", half)]).await;
+    assert_invalid(result, &[&format!("would have {} bytes", POOLS_BYTES_MAX + 1)]);
+    assert_eq!(keys(&coordinator, "").await, ["a", "b"]);
+
+    // Each set needs room that a later key, a value, a payload or a deletion frees.
+    sync([spec("a", half), spec("b", half - 100)]).await.unwrap();
+    sync([spec("a", half + 100).value(""), spec("b", half - 100)])
+        .await
+        .unwrap();
+    sync([spec("a", half).value(value), spec("b", half - 100)])
+        .await
+        .unwrap();
+    sync([spec("b", half - 100), spec("c", half + 100)])
+        .await
+        .unwrap();
+    assert_eq!(keys(&coordinator, "").await, ["b", "c"]);
 }
