@@ -47,6 +47,22 @@ impl RawSettings {
         fallback
     }
 
+    /// Like [`Self::or`], but adds a warning for each value of `fallback` that another origin replaces.
+    pub(crate) fn overriding(self, fallback: Self, warnings: &mut Vec<String>) -> Self {
+        for (flag, raw) in &self.0 {
+            if let Some(lost) = fallback.0.get(flag)
+                && lost.value != raw.value
+                && lost.origin != raw.origin
+            {
+                warnings.push(format!(
+                    "ignoring {}: {} takes precedence",
+                    lost.origin, raw.origin
+                ));
+            }
+        }
+        self.or(fallback)
+    }
+
     /// Whether no setting was given.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -45,6 +45,7 @@ pub use client_port::{ClientPortSettings, ClientPortTls};
 pub use error::{FileKind, TlsError};
 pub use login::BuiltInLogin;
 pub use mismatch::SecretMismatch;
+pub use provider::has_cipher_suite;
 pub use reload::RELOAD_INTERVAL;
 pub use replica::{ReplicaFiles, ReplicaTls};
 pub use rules::CertificateRules;

@@ -58,6 +58,19 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }
 
+/// Whether the cipher suite with this IANA name is implemented.
+#[must_use]
+pub fn has_cipher_suite(name: &str) -> bool {
+    let mut suites = PROVIDER.cipher_suites.iter();
+    // rustls writes `TLS13_` where IANA writes `TLS_`.
+    suites.any(|suite| {
+        suite
+            .suite()
+            .as_str()
+            .is_some_and(|own| own.replace("TLS13_", "TLS_") == name)
+    })
+}
+
 #[derive(Debug)]
 struct P521Verifier(&'static digest::Algorithm, AlgorithmIdentifier);
 

@@ -5,38 +5,39 @@ use std::time::Duration;
 use quorate_etcd::limits::REQUEST_BYTES_CEILING;
 
 use super::flags::Flags;
+use super::table::Handling;
 use crate::compaction::{HOUR, RETENTION_MAX, RETENTION_MIN};
 use crate::raw::RawSettings;
-use crate::settings::TXN_OPS_CEILING;
+use crate::settings::{SNAPSHOT_ENTRIES_MAX, TXN_OPS_CEILING};
 use crate::value::{duration, whole_number};
 
 /// Returns the nearest valid value for each flag that is out of range, and adds a warning for each.
 pub(super) fn clamped_settings(flags: &Flags, warnings: &mut Vec<String>) -> RawSettings {
-    let at_most = |flag, max: u64| (whole_number(flags.value(flag)?)? > max).then(|| max.to_string());
-    let interval = flags.value("watch-progress-notify-interval");
-    let interval = interval.and_then(|text| duration(text, None).ok());
-    let is_too_often =
-        interval.is_some_and(|interval| !interval.is_zero() && interval < Duration::from_millis(100));
-    let replacements = [
-        ("max-txn-ops", at_most("max-txn-ops", TXN_OPS_CEILING)),
-        (
-            "max-request-bytes",
-            at_most("max-request-bytes", REQUEST_BYTES_CEILING as u64),
-        ),
-        (
-            "watch-progress-notify-interval",
-            is_too_often.then(|| "100ms".to_owned()),
-        ),
-        ("auto-compaction-retention", retention(flags).map(str::to_owned)),
-    ];
     let mut values = RawSettings::default();
-    for (flag, nearest) in replacements {
-        if let (Some(entry), Some(nearest)) = (flags.get(flag), nearest) {
+    for entry in flags.entries() {
+        let at_least = |min: Duration| {
+            let time = duration(&entry.value, None).ok()?;
+            (!time.is_zero() && time < min).then(|| format!("{min:?}"))
+        };
+        let within = |min: u64, max: u64| {
+            let count = whole_number(&entry.value)?;
+            (count != 0 && !(min..=max).contains(&count)).then(|| count.clamp(min, max).to_string())
+        };
+        let nearest = match entry.flag.name {
+            "max-txn-ops" => within(1, TXN_OPS_CEILING),
+            "max-request-bytes" => within(1, REQUEST_BYTES_CEILING as u64),
+            "snapshot-count" => within(10, SNAPSHOT_ENTRIES_MAX),
+            "watch-progress-notify-interval" => at_least(Duration::from_millis(100)),
+            "grpc-keepalive-interval" | "grpc-keepalive-timeout" => at_least(Duration::from_secs(1)),
+            "auto-compaction-retention" => retention(flags).map(str::to_owned),
+            _ => None,
+        };
+        if let (Handling::Setting(setting, _), Some(nearest)) = (entry.flag.handling, nearest) {
             warnings.push(format!(
                 "{} is {}, which is out of range; using {nearest}",
                 entry.origin, entry.value
             ));
-            values.set(flag, nearest, entry.origin.clone());
+            values.set(setting, nearest, entry.origin.clone());
         }
     }
     values

@@ -159,6 +159,23 @@ fn check_scheme<'a>(mut urls: impl Iterator<Item = &'a Url>, is_https: bool) -> 
     }
 }
 
+/// Warnings for the entries of `--initial-cluster` without a name, and for `advertised` URLs that it does not list.
+fn unused_peer_urls(flags: &Flags, listed: &[Url], advertised: Option<&[Url]>) -> Vec<String> {
+    let entries = split_list(flags.value("initial-cluster").unwrap_or_default()).unwrap_or_default();
+    let unnamed = entries.into_iter().filter(|entry| entry.starts_with('='));
+    let unnamed =
+        unnamed.map(|entry| format!("ignoring {} in --initial-cluster: it has no name", excerpt(entry)));
+    let unlisted = advertised
+        .into_iter()
+        .flatten()
+        .filter(|url| !listed.contains(url));
+    let unlisted = unlisted.map(|url| {
+        let address = url.address();
+        format!("ignoring {address} in --initial-advertise-peer-urls: --initial-cluster gives this member another URL")
+    });
+    unnamed.chain(unlisted).collect()
+}
+
 /// The peer URLs of every member, including this one, and whether they can be used to form a cluster.
 fn members(
     flags: &Flags,
@@ -177,7 +194,10 @@ fn members(
     let checked = check_listed(&members, name, advertised.as_deref())
         .and_then(|()| check_scheme(members.values().flatten(), listen[0].is_https));
     match checked {
-        Ok(()) => Ok((members, true)),
+        Ok(()) => {
+            warnings.extend(unused_peer_urls(flags, &members[name], advertised.as_deref()));
+            Ok((members, true))
+        }
         // As in etcd, a restart takes the members from the data directory.
         Err(why) if has_data => {
             warnings.push(format!("using the members in the data directory, because {why}"));

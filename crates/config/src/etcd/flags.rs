@@ -12,7 +12,11 @@ pub(super) const VARIABLE_PREFIX: &str = "ETCD_";
 
 /// The flags that were set, by their name in the table. As in etcd, an empty value counts as unset.
 #[derive(Debug, Default)]
-pub struct Flags(BTreeMap<&'static str, FlagValue>);
+pub struct Flags {
+    values: BTreeMap<&'static str, FlagValue>,
+    /// A warning for each value that a later one has replaced.
+    replaced: Vec<String>,
+}
 
 #[derive(Debug)]
 pub(super) struct FlagValue {
@@ -48,17 +52,27 @@ impl Flags {
             let is_on = boolean(&entry.value).map_err(|why| entry.invalid(&why))?;
             entry.value = is_on.to_string();
         }
-        if entry.value.is_empty() {
-            self.0.remove(flag.name);
-        } else {
-            self.0.insert(flag.name, entry);
+        if let Some(earlier) = self.values.remove(flag.name)
+            && earlier.value != entry.value
+        {
+            let (earlier, later) = (&earlier.origin, &entry.origin);
+            self.replaced.push(format!(
+                "ignoring the value of {earlier} that a later {later} replaces"
+            ));
+        }
+        if !entry.value.is_empty() {
+            self.values.insert(flag.name, entry);
         }
         Ok(())
     }
 
+    pub(super) fn replaced(&self) -> &[String] {
+        &self.replaced
+    }
+
     pub(super) fn get(&self, name: &str) -> Option<&FlagValue> {
         debug_assert!(table::find(name).is_some(), "{name} is not in the table");
-        self.0.get(name)
+        self.values.get(name)
     }
 
     pub(super) fn value(&self, name: &str) -> Option<&str> {
@@ -79,17 +93,17 @@ impl Flags {
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &FlagValue> {
-        self.0.values()
+        self.values.values()
     }
 
     /// Adds the flags set by `ETCD_*` variables. As in etcd, setting a flag both ways is an error.
     pub(super) fn with_variables(mut self, variables: Self) -> Result<Self, String> {
-        for (name, variable) in variables.0 {
-            if let Some(flag) = self.0.get(name) {
+        for (name, variable) in variables.values {
+            if let Some(flag) = self.values.get(name) {
                 let (flag, variable) = (&flag.origin, &variable.origin);
                 return Err(format!("both {flag} and {variable} are set; remove one"));
             }
-            self.0.insert(name, variable);
+            self.values.insert(name, variable);
         }
         Ok(self)
     }

@@ -9,7 +9,7 @@ use quorate_types::MemberName;
 use super::cluster::Cluster;
 use super::flags::{Flags, VARIABLE_PREFIX, read_variables};
 use super::name::member_name;
-use super::table::Handling;
+use super::table::{Converted, Handling};
 use super::{clamp, tls, yaml_file};
 use crate::environment::Environment;
 use crate::raw::RawSettings;
@@ -17,6 +17,7 @@ use crate::secret::SecretSource;
 use crate::settings::Settings;
 use crate::tls_options::FIXTURES_DIR;
 use crate::toml_file::read_text;
+use crate::value::excerpt;
 
 /// Settings of `serve` that etcd's flags replace, so their `QUORATE_*` variables do not apply.
 const CLUSTER_SETTINGS: [&str; 6] = ["name", "replicas", "peers-dns", "group-size", "join", "bind"];
@@ -58,6 +59,8 @@ impl Member {
         let quorate = Environment::new(environment.iter().cloned());
         let mut warnings = Vec::new();
         let variables = read_variables(&etcd, &mut warnings)?;
+        warnings.extend_from_slice(flags.replaced());
+        warnings.extend_from_slice(variables.replaced());
         let flags = merge(flags, variables, &mut warnings)?;
         let given_name = flags.value("name").unwrap_or("default");
         let name = member_name(given_name);
@@ -87,8 +90,8 @@ impl Member {
         let values = clamp::clamped_settings(&flags, &mut warnings).or(apply_table(&flags, &mut warnings)?);
         let secret = SecretSource::choose(None, &quorate)?;
         let values = token_settings(&flags, &mut warnings)?
-            .or(values)
-            .or(quorate_values)
+            .overriding(values, &mut warnings)
+            .overriding(quorate_values, &mut warnings)
             .or(etcd_defaults(given_name, secret.is_some()));
         let mut settings = Settings::without_cluster(values)?;
         settings.secret = secret;
@@ -127,7 +130,9 @@ fn merge(flags: Flags, variables: Flags, warnings: &mut Vec<String>) -> Result<F
             _ if name == "enable-grpc-gateway" => value == "true",
             _ => entry.flag.is_security && value == "false" || (name, value) == ("auth-token", "simple"),
         };
-        if name == "config-file" || file.value(name).map_or(is_default, |in_file| in_file == value) {
+        if (name, value) == ("config-file", path)
+            || file.value(name).map_or(is_default, |in_file| in_file == value)
+        {
             continue;
         }
         let origin = &entry.origin;
@@ -150,13 +155,25 @@ fn apply_table(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings,
         let origin = &entry.origin;
         match *entry.flag.handling {
             Handling::Setting(setting, convert) => {
-                if let Some(value) = convert(&entry.value).map_err(|why| entry.invalid(&why))? {
-                    values.set(setting, value, origin.clone());
+                let value = match convert(&entry.value).map_err(|why| entry.invalid(&why))? {
+                    Converted::Exact(value) => value,
+                    Converted::Replaced(value, instead) => {
+                        warnings.push(format!("{origin} is {}; {instead}", excerpt(&entry.value)));
+                        value
+                    }
+                };
+                if let Some(value) = value {
+                    let mut own = RawSettings::default();
+                    own.set(setting, value, origin.clone());
+                    values = own.overriding(values, warnings);
                 }
             }
             Handling::Custom(_) => {}
             Handling::Ignored(why) => warnings.push(format!("ignoring {origin}: {why}")),
-            Handling::Rejected(_, accepted) if accepted.contains(&entry.value.as_str()) => {}
+            Handling::Rejected(_, [exact, ..]) if *exact == entry.value => {}
+            Handling::Rejected(why, accepted) if accepted.contains(&entry.value.as_str()) => {
+                warnings.push(format!("ignoring {origin}: {why}"));
+            }
             Handling::Rejected(why, _) => return Err(format!("{origin} is not supported: {why}")),
         }
     }
@@ -171,6 +188,12 @@ fn token_settings(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettin
     };
     let mut options = entry.value.split(',');
     match options.next() {
+        Some("simple") if options.next().is_some() => {
+            warnings.push(format!(
+                "ignoring the options of {}: `simple` has none",
+                entry.origin
+            ));
+        }
         Some("simple") => {}
         Some("jwt") => {
             warnings.push(format!(

@@ -1,16 +1,22 @@
 //! How Quorate handles each flag of etcd 3.4 to 3.7. Variables, file keys and the help use this table too.
 
-use std::time::Duration;
-
-use crate::settings::SNAPSHOT_ENTRIES_MAX;
 use crate::value::{boolean, duration, keyword, whole_number};
+use Converted::{Exact, Replaced};
 use Handling::{Custom, Ignored, Rejected, Setting};
 
 /// etcd renames flags by adding or removing this prefix, so every flag is accepted with and without it.
 pub(super) const EXPERIMENTAL_PREFIX: &str = "experimental-";
 
-/// Converts etcd's value to that of a setting; `None` leaves the setting at its default.
-type Convert = fn(&str) -> Result<Option<String>, String>;
+/// Converts etcd's value to that of a setting.
+type Convert = fn(&str) -> Result<Converted, String>;
+
+/// The value for a setting, and whether it means what the flag does. `None` leaves the setting at its default.
+#[derive(Debug)]
+pub(super) enum Converted {
+    Exact(Option<String>),
+    /// The text says what applies instead, and is logged.
+    Replaced(Option<String>, &'static str),
+}
 
 #[derive(Debug)]
 pub(super) enum Handling {
@@ -20,7 +26,8 @@ pub(super) enum Handling {
     Custom(&'static str),
     /// Has no effect, for this reason, which is logged.
     Ignored(&'static str),
-    /// Startup fails with this reason, unless the flag has a listed value, which matches Quorate's behaviour.
+    /// Startup fails with this reason, unless the flag has a listed value. The first matches Quorate's behaviour.
+    /// The others ask for less, and are logged.
     Rejected(&'static str, &'static [&'static str]),
 }
 
@@ -89,15 +96,15 @@ pub(super) static GENERAL: &[Row] = &[
     row("auto-compaction-mode", Setting("auto-compaction-mode", unchanged)),
     row("auto-compaction-retention", Setting("auto-compaction-retention", unchanged)),
     row("quota-backend-bytes", Setting("quota-backend-bytes", quota)),
-    row("max-txn-ops", Setting("max-txn-ops", unless_zero)),
+    row("max-txn-ops", Setting("max-txn-ops", nonzero)),
     row("max-request-bytes", Setting("max-request-bytes", unless_zero)),
     row("watch-progress-notify-interval", Setting("watch-progress-notify-interval", unless_zero)),
     row("grpc-keepalive-interval", Setting("grpc-keepalive-interval", keepalive)),
     row("grpc-keepalive-timeout", Setting("grpc-keepalive-timeout", keepalive)),
-    row("snapshot-count", Setting("snapshot-every", snapshot_count)),
+    row("snapshot-count", Setting("snapshot-every", unless_zero)),
     row("snapshot-catchup-entries", Setting("snapshot-keep", unless_zero)),
     row("election-timeout", Setting("profile", profile)),
-    row("log-level", Setting("log", unchanged)),
+    row("log-level", Setting("log", log_level)),
     row("debug?", Setting("log", debug)),
     row("log-format", Setting("log-format", log_format)),
 
@@ -138,7 +145,7 @@ pub(super) static GENERAL: &[Row] = &[
 
     row("discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints",
         Rejected("there is no discovery; list the members in --initial-cluster", &[])),
-    row("self-signed-cert-validity", Setting("tls-auto-years", unless_zero)),
+    row("self-signed-cert-validity", Setting("tls-auto-years", nonzero)),
     row("proxy", Rejected("there is no proxy mode; connect clients to the members", &["off"])),
     row("force-new-cluster?", Rejected("run `quorate recover` on the data directory instead", OFF)),
 ];
@@ -165,7 +172,7 @@ pub(super) static SECURITY: &[Row] = &[
 
     row("peer-skip-client-san-verification?",
         Rejected("the certificate of a connecting peer is never compared with its IP address", &["true"])),
-    row("bcrypt-cost", Rejected("the cost of password hashes is always 10", &["4", "5", "6", "7", "8", "9", "10"])),
+    row("bcrypt-cost", Rejected("the cost of password hashes is always 10", &["10", "9", "8", "7", "6", "5", "4"])),
     row("host-whitelist", Rejected("the Host header is not checked; use TLS", &["*"])),
 ];
 
@@ -180,53 +187,85 @@ pub(super) static SAFE_TO_IGNORE: &[Row] = &[
         Ignored("there is no discovery")),
 ];
 
-fn unchanged(value: &str) -> Result<Option<String>, String> {
-    Ok(Some(value.to_owned()))
+fn unchanged(value: &str) -> Result<Converted, String> {
+    Ok(Exact(Some(value.to_owned())))
+}
+
+fn is_zero(value: &str) -> bool {
+    whole_number(value) == Some(0) || duration(value, None).is_ok_and(|time| time.is_zero())
 }
 
 /// In etcd, zero selects the default.
-fn unless_zero(value: &str) -> Result<Option<String>, String> {
-    Ok((!["0", "0s"].contains(&value)).then(|| value.to_owned()))
+fn unless_zero(value: &str) -> Result<Converted, String> {
+    Ok(Exact((!is_zero(value)).then(|| value.to_owned())))
+}
+
+/// etcd takes zero literally.
+fn nonzero(value: &str) -> Result<Converted, String> {
+    match is_zero(value) {
+        true => Ok(Replaced(None, "using the default")),
+        false => unchanged(value),
+    }
 }
 
 /// etcd starts with a negative duration too.
-fn if_positive(value: &str) -> Result<Option<String>, String> {
-    Ok(unless_zero(value)?.filter(|value| !value.starts_with('-')))
+fn if_positive(value: &str) -> Result<Converted, String> {
+    match value.starts_with('-') {
+        true => Ok(Replaced(None, "using the default")),
+        false => unless_zero(value),
+    }
 }
 
-/// In etcd, a negative value disables the quota. Quorate is always limited by memory, so the default applies.
-fn quota(value: &str) -> Result<Option<String>, String> {
+/// In etcd, a negative value disables the quota.
+fn quota(value: &str) -> Result<Converted, String> {
     match value.strip_prefix('-').and_then(whole_number) {
-        Some(_) => Ok(None),
+        Some(_) => Ok(Replaced(
+            None,
+            "memory always limits the data, so the default quota applies",
+        )),
         None => unchanged(value),
     }
 }
 
-/// As in etcd, zero or a negative duration selects the default, and a short one is raised to one second.
-fn keepalive(value: &str) -> Result<Option<String>, String> {
-    if value == "0" || value.starts_with('-') {
-        return Ok(None);
+/// In etcd, zero or a negative duration disables the pings.
+fn keepalive(value: &str) -> Result<Converted, String> {
+    match is_zero(value) || value.starts_with('-') {
+        true => Ok(Replaced(
+            None,
+            "pings cannot be turned off, so the default applies",
+        )),
+        false => unchanged(value),
     }
-    let time = duration(value, None)?;
-    Ok((!time.is_zero()).then(|| format!("{}ms", time.max(Duration::from_secs(1)).as_millis())))
-}
-
-fn snapshot_count(value: &str) -> Result<Option<String>, String> {
-    let count = whole_number(value).ok_or("expected a whole number")?;
-    Ok((count > 0).then(|| count.clamp(10, SNAPSHOT_ENTRIES_MAX).to_string()))
 }
 
 /// Selects the slowest profile if the timeout exceeds etcd's default, a sign of a slow network or disk.
-fn profile(value: &str) -> Result<Option<String>, String> {
-    let milliseconds = whole_number(value).ok_or("expected a number of milliseconds")?;
-    Ok((milliseconds > 1_000).then(|| "region".to_owned()))
+fn profile(value: &str) -> Result<Converted, String> {
+    Ok(
+        match whole_number(value).ok_or("expected a number of milliseconds")? {
+            ..=1_000 => Replaced(
+                None,
+                "Raft's timing follows the profile, which only a value above 1000 changes",
+            ),
+            _ => Replaced(
+                Some("region".to_owned()),
+                "using the timeouts of the profile `region`",
+            ),
+        },
+    )
 }
 
-fn debug(value: &str) -> Result<Option<String>, String> {
-    Ok(boolean(value)?.then(|| "debug".to_owned()))
+fn log_level(value: &str) -> Result<Converted, String> {
+    match keyword(value, ["panic", "fatal"]) {
+        Ok(_) => Ok(Replaced(Some("error".to_owned()), "using the level `error`")),
+        Err(_) => unchanged(value),
+    }
 }
 
-fn log_format(value: &str) -> Result<Option<String>, String> {
+fn debug(value: &str) -> Result<Converted, String> {
+    Ok(Exact(boolean(value)?.then(|| "debug".to_owned())))
+}
+
+fn log_format(value: &str) -> Result<Converted, String> {
     let is_json = keyword(value, ["console", "json"])? == "json";
     unchanged(if is_json { "json" } else { "text" })
 }
@@ -267,13 +306,5 @@ mod tests {
             let flag = find(name.trim_end_matches('?')).expect(name);
             assert_eq!(flag.is_boolean, name.ends_with('?'), "{name}");
         }
-    }
-
-    #[test]
-    fn a_duration_that_is_not_positive_selects_the_default() {
-        assert_eq!(
-            ["-1s", "0s", "1s"].map(if_positive),
-            [Ok(None), Ok(None), Ok(Some("1s".to_owned()))]
-        );
     }
 }

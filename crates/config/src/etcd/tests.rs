@@ -1,5 +1,6 @@
 //! Tests the conversion of etcd's flags, variables and file to the settings of a member.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -198,6 +199,19 @@ fn an_unsupported_value_that_is_safe_to_change_becomes_the_nearest_one() {
             "--auth-token jwt,priv-key=k,sign-method=RS256,ttl=10m",
             "--auth-token-ttl 600",
         ),
+        ("--snapshot-count 2", "--snapshot-count 10"),
+        ("--snapshot-count 20000000", "--snapshot-count 10000000"),
+        ("--grpc-keepalive-timeout 500ms", "--grpc-keepalive-timeout 1s"),
+        ("--grpc-keepalive-interval 0s", ""),
+        ("--quota-backend-bytes -1", ""),
+        ("--warning-unary-request-duration -1s", ""),
+        ("--max-txn-ops 0", ""),
+        ("--election-timeout 500", ""),
+        ("--election-timeout 5000", "QUORATE_PROFILE=region"),
+        ("--log-level fatal", "--log-level error"),
+        ("--bcrypt-cost 4", ""),
+        ("--auth-token simple,ttl=1m", ""),
+        ("--tls-min-version TLS1.3", ""),
         ("--tls-max-version TLS1.2", ""),
         ("--cors https://a.test", ""),
         ("--peer-crl-file l", ""),
@@ -208,6 +222,78 @@ fn an_unsupported_value_that_is_safe_to_change_becomes_the_nearest_one() {
         let member = read(line).expect(line);
         assert_eq!(member.warnings.len(), 1, "{line}: {:?}", member.warnings);
         assert_eq!(config_text(member), config_text(read(nearest).unwrap()), "{line}");
+    }
+}
+
+#[test]
+fn a_value_that_loses_to_another_or_is_dropped_is_named() {
+    let cbc = "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA";
+    let cases = [
+        ("--debug --log-level warn", "ignoring --debug: --log-level takes"),
+        (
+            "--auth-token jwt,ttl=1m --auth-token-ttl 5",
+            "ignoring --auth-token-ttl:",
+        ),
+        ("--data-dir a QUORATE_DATA_DIR=b", "ignoring QUORATE_DATA_DIR:"),
+        (
+            "--max-txn-ops 1 --max-txn-ops 2",
+            "a later --max-txn-ops replaces",
+        ),
+        (
+            "ETCD_EXPERIMENTAL_MAX_TXN_OPS=1 ETCD_MAX_TXN_OPS=2",
+            "the value of ETCD_EXPERIMENTAL_MAX_TXN_OPS",
+        ),
+        (
+            "--peer-cert-file c --peer-key-file k",
+            "--peer-cert-file, --peer-key-file:",
+        ),
+        (&format!("{HTTPS} --cipher-suites {cbc}"), cbc),
+        (
+            &format!("{HTTPS} --cipher-suites {cbc} --tls-min-version TLS1.3"),
+            "ignoring --cipher-suites:",
+        ),
+        (
+            "--initial-cluster default=http://a:1,=http://b:1",
+            "ignoring =http://b:1",
+        ),
+        (
+            "--initial-cluster default=http://a:1 --initial-advertise-peer-urls http://b:1",
+            "ignoring b:1",
+        ),
+    ];
+    for (line, want) in cases {
+        let warnings = read(line).expect(line).warnings.join("\n");
+        assert!(warnings.contains(want), "{line}: {warnings}");
+    }
+    let member = read_file("grpc-keepalive-interval: 30", "").unwrap();
+    assert!(member.warnings[0].ends_with("using 1s"), "{:?}", member.warnings);
+}
+
+#[test]
+fn flags_that_apply_as_written_cause_no_warning() {
+    let line = format!(
+        "{HTTPS} {THREE_MEMBERS} --initial-advertise-peer-urls http://h:2380 --snapshot-count 0 --bcrypt-cost 10 \
+         --quota-backend-bytes 0 --grpc-keepalive-timeout 1s --max-txn-ops 9 --max-txn-ops 9 --debug --log-level debug \
+         --data-dir d QUORATE_DATA_DIR=d --auth-token simple \
+         --cipher-suites TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,TLS_AES_128_GCM_SHA256"
+    );
+    assert_eq!(read(&line).unwrap().warnings, [""; 0]);
+}
+
+/// If two values of a flag give the same configuration, at most one of them can have been applied as written.
+#[test]
+fn no_value_of_any_flag_is_replaced_without_a_warning() {
+    let values = "-1 1 2 7 500 1000 5000 99999999999 1ms 2ms 5s 900000h true a b http://a:1 http://b:1";
+    for flag in table::flags().filter(|flag| !flag.is_boolean) {
+        let mut seen = BTreeMap::new();
+        for value in values.split(' ') {
+            if let Ok(member) = read(&format!("--{} {value}", flag.name))
+                && member.warnings.is_empty()
+                && let Some(other) = seen.insert(config_text(member), value)
+            {
+                panic!("--{} means the same with {other} and {value}", flag.name);
+            }
+        }
     }
 }
 

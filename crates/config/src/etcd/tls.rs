@@ -3,14 +3,14 @@
 
 use std::path::PathBuf;
 
-use quorate_tls::{CertificateRules, ClientPortSettings, ReplicaFiles};
+use quorate_tls::{CertificateRules, ClientPortSettings, ReplicaFiles, has_cipher_suite};
 
 use super::cluster::Cluster;
 use super::flags::Flags;
 use crate::address::split_list;
 use crate::settings::Settings;
 use crate::tls_options::TlsOptions;
-use crate::value::keyword;
+use crate::value::{excerpt, keyword};
 
 /// The flags that take effect only if the port has a CA.
 const CLIENT_CHECKS: [&str; 5] = [
@@ -27,6 +27,8 @@ const PEER_CHECKS: [&str; 5] = [
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
 ];
+/// As in etcd, certificate files take precedence over a generated certificate.
+const FILES_COME_FIRST: &str = "certificate files are given";
 
 /// TLS for the https client URLs, if there are any.
 pub(super) fn client_tls(
@@ -39,11 +41,14 @@ pub(super) fn client_tls(
     let suites = flags.parse("cipher-suites", cipher_suites)?;
     if cluster.listen_https_clients.is_empty() {
         let names = [&["cert-file", "key-file", "auto-tls"][..], &CLIENT_CHECKS].concat();
-        return reject_unused(flags, &names, "--listen-client-urls").map(|()| None);
+        reject_unused(flags, &names, "--listen-client-urls")?;
+        let why = "no client URL is https, and members use only TLS 1.3";
+        warnings.extend(ignored(flags, &["tls-min-version", "cipher-suites"], why));
+        return Ok(None);
     }
     let mut tls = match (flags.value("cert-file"), flags.value("key-file")) {
         (Some(cert), Some(key)) => {
-            warnings.extend(unused_auto_tls(flags, "auto-tls"));
+            warnings.extend(ignored(flags, &["auto-tls"], FILES_COME_FIRST));
             ClientPortSettings::new(cert, key)
         }
         (None, None) if flags.is_on("auto-tls") => {
@@ -58,12 +63,23 @@ pub(super) fn client_tls(
     if let Some(ca) = flags.value("trusted-ca-file") {
         // As in etcd, this requires certificates even without --client-cert-auth.
         tls = tls.client_ca(ca);
-    } else if let Some(origin) = first_given(flags, &CLIENT_CHECKS) {
+    } else if let Some(origin) = given(flags, &CLIENT_CHECKS).next() {
         return Err(format!("{origin} needs --trusted-ca-file"));
     }
     if min_version == Some("tls1.3") {
+        warnings.extend(ignored(
+            flags,
+            &["cipher-suites"],
+            "the suites of TLS 1.3 are never restricted",
+        ));
         tls = tls.tls12_cipher_suites([]);
     } else if let Some(suites) = suites {
+        for suite in suites.iter().filter(|suite| !has_cipher_suite(suite)) {
+            warnings.push(format!(
+                "ignoring the cipher suite {}: it is not supported",
+                excerpt(suite)
+            ));
+        }
         tls = tls.tls12_cipher_suites(suites);
     }
     for address in &cluster.listen_http_clients {
@@ -87,18 +103,19 @@ pub(super) fn peer_tls(
             &PEER_CHECKS,
         ]
         .concat();
-        return match reject_unused(flags, &names, "--listen-peer-urls") {
-            Err(why) if cluster.peers_are_local => {
-                warnings.push(format!("{why}; only this host can connect to the peer port"));
-                options.peer_rules = CertificateRules::default();
-                Ok(None)
-            }
-            checked => checked.map(|()| None),
-        };
+        if !cluster.peers_are_local {
+            reject_unused(flags, &names, "--listen-peer-urls")?;
+        }
+        let why = "--listen-peer-urls has no https URL, and only this host can connect to the peer port";
+        if let Some(warning) = ignored(flags, &names, why) {
+            warnings.push(warning);
+            options.peer_rules = CertificateRules::default();
+        }
+        return Ok(None);
     }
     match ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"].map(|flag| flags.value(flag)) {
         [Some(cert), Some(key), Some(ca)] => {
-            warnings.extend(unused_auto_tls(flags, "peer-auto-tls"));
+            warnings.extend(ignored(flags, &["peer-auto-tls"], FILES_COME_FIRST));
             Ok(Some(ReplicaFiles {
                 cert: cert.into(),
                 key: key.into(),
@@ -107,7 +124,7 @@ pub(super) fn peer_tls(
             }))
         }
         [None, None, _] if flags.is_on("peer-auto-tls") => {
-            if let Some(origin) = first_given(flags, &PEER_CHECKS) {
+            if let Some(origin) = given(flags, &PEER_CHECKS).next() {
                 return Err(format!(
                     "{origin} would have no effect, because --peer-auto-tls verifies no certificates"
                 ));
@@ -130,37 +147,35 @@ pub(super) fn peer_client_identity(
     warnings: &mut Vec<String>,
 ) -> Option<(PathBuf, PathBuf)> {
     let names = ["peer-client-cert-file", "peer-client-key-file"];
-    let origin = first_given(flags, &names)?;
     match names.map(|flag| flags.value(flag)) {
         [Some(cert), Some(key)] if cluster.peers_use_https && flags.get("peer-cert-file").is_some() => {
             Some((cert.into(), key.into()))
         }
         _ => {
-            warnings.push(format!(
-                "ignoring {origin}: it needs an https peer URL, --peer-cert-file, and both --peer-client-cert-file \
-                 and --peer-client-key-file"
-            ));
+            let why = "a separate certificate needs an https peer URL, --peer-cert-file, and both \
+                       --peer-client-cert-file and --peer-client-key-file";
+            warnings.extend(ignored(flags, &names, why));
             None
         }
     }
 }
 
-/// Returns a warning if the auto-TLS `flag` is on. As in etcd, certificate files take precedence over it.
-fn unused_auto_tls(flags: &Flags, flag: &str) -> Option<String> {
-    let entry = flags.get(flag).filter(|entry| entry.value == "true")?;
-    Some(format!("ignoring {}: certificate files are given", entry.origin))
+/// Returns a warning that names each of these flags that is set, if any is.
+fn ignored(flags: &Flags, names: &[&str], why: &str) -> Option<String> {
+    let origins = Vec::from_iter(given(flags, names));
+    (!origins.is_empty()).then(|| format!("ignoring {}: {why}", origins.join(", ")))
 }
 
-/// The origin of the first of these flags that is set.
-fn first_given<'a>(flags: &'a Flags, names: &[&str]) -> Option<&'a str> {
-    let mut entries = names.iter().filter_map(|flag| flags.get(flag));
+/// The origins of those of these flags that are set.
+fn given<'a>(flags: &'a Flags, names: &[&str]) -> impl Iterator<Item = &'a str> {
+    let entries = names.iter().filter_map(|flag| flags.get(flag));
     entries
-        .find(|entry| entry.value != "false")
+        .filter(|entry| entry.value != "false")
         .map(|entry| entry.origin.as_str())
 }
 
 fn reject_unused(flags: &Flags, names: &[&str], urls: &str) -> Result<(), String> {
-    match first_given(flags, names) {
+    match given(flags, names).next() {
         Some(origin) => Err(format!(
             "{origin} would have no effect, because {urls} has no https URL"
         )),

@@ -77,7 +77,7 @@ impl Reader<'_> {
             let text = match value {
                 // Go writes a duration as a number of nanoseconds.
                 Yaml::Integer(nanos @ 1..) if DURATIONS.contains(&flag.name) => {
-                    Some(format!("{}us", nanos / 1_000))
+                    Some(format!("{}us", nanos.unsigned_abs().div_ceil(1_000)))
                 }
                 value => as_flag_value(value),
             };
