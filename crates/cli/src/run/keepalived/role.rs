@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use quorate_supervisor::Vip;
 
+use super::syntax::Statement;
 use crate::run::times::TTL_WITH_STOP_HOOK;
 
 /// A tracked script or interface. `fall` and `rise` count consecutive failures and successes.
@@ -32,9 +33,14 @@ impl HealthCheck {
     }
 }
 
-#[derive(Debug, Default)]
-pub(super) struct ElectedRole {
-    pub(super) line: usize,
+#[derive(Debug)]
+pub(super) struct ElectedRole<'a> {
+    /// The first `vrrp_instance`.
+    pub(super) instance: &'a Statement,
+    /// The statements that give the role its addresses, checks and hooks, with their blocks.
+    pub(super) sources: Vec<&'a Statement>,
+    /// The statements that each set one value, such as `priority`.
+    pub(super) settings: Vec<&'a Statement>,
     /// The names of the `vrrp_instance`s. A sync group has several.
     pub(super) instances: Vec<String>,
     pub(super) router_id: u8,
@@ -51,7 +57,33 @@ pub(super) struct ElectedRole {
     pub(super) hooks: Vec<(&'static str, String)>,
 }
 
-impl ElectedRole {
+impl<'a> ElectedRole<'a> {
+    /// Creates a role with keepalived's defaults.
+    pub(super) fn new(instance: &'a Statement) -> Self {
+        Self {
+            instance,
+            sources: vec![instance],
+            settings: Vec::new(),
+            instances: vec![instance.words[1..].join(" ")],
+            router_id: 0,
+            unicast_source: None,
+            unicast_peers: Vec::new(),
+            interface: String::new(),
+            vips: Vec::new(),
+            priority: 100,
+            is_preempting: true,
+            preempt_delay_ms: 0,
+            ttl_ms: 3_000,
+            checks: Vec::new(),
+            hooks: Vec::new(),
+        }
+    }
+
+    /// Whether the table states the TTL. The default TTL follows the time of the stop hook.
+    pub(super) fn states_ttl(&self) -> bool {
+        self.hook_script("BACKUP").is_none() || u128::from(self.ttl_ms) > TTL_WITH_STOP_HOOK.as_millis()
+    }
+
     /// Names the role after its address, because instance names can differ between hosts, or be reused. A router id is
     /// unique only among its peers, so the lowest of their addresses completes it.
     pub(super) fn name(&self) -> String {
@@ -76,8 +108,7 @@ impl ElectedRole {
             format!("[{table}] # {}", self.instances.join(", ").escape_debug()),
             format!("priority = {}", i64::from(self.priority) + bonus),
         ];
-        // The default TTL follows the time of the stop hook.
-        if self.hook_script("BACKUP").is_none() || u128::from(self.ttl_ms) > TTL_WITH_STOP_HOOK.as_millis() {
+        if self.states_ttl() {
             lines.push(format!("ttl = {}", duration(self.ttl_ms)));
         }
         if self.is_preempting {

@@ -8,14 +8,17 @@ const DEPTH_MAX: usize = 16;
 /// The words of one line, and the block that follows them.
 #[derive(Debug)]
 pub(super) struct Statement {
+    /// Unique in the file, unlike the line.
+    pub(super) id: usize,
     pub(super) line: usize,
     pub(super) words: Vec<String>,
     pub(super) block: Vec<Statement>,
 }
 
 impl Statement {
-    fn new(line: usize, keyword: String) -> Self {
+    fn new(id: usize, line: usize, keyword: String) -> Self {
         Self {
+            id,
             line,
             words: vec![keyword],
             block: Vec::new(),
@@ -40,27 +43,26 @@ enum Token {
 
 pub(super) fn parse(text: &str) -> Vec<Statement> {
     let lines = text.lines().zip(1..);
-    let mut tokens =
-        lines.flat_map(|(text, line)| tokenize(text).into_iter().map(move |token| (line, token)));
-    parse_block(&mut tokens, 0)
+    let tokens = lines.flat_map(|(text, line)| tokenize(text).into_iter().map(move |token| (line, token)));
+    parse_block(&mut tokens.enumerate(), 0)
 }
 
-fn parse_block(tokens: &mut impl Iterator<Item = (usize, Token)>, depth: usize) -> Vec<Statement> {
+fn parse_block(tokens: &mut impl Iterator<Item = (usize, (usize, Token))>, depth: usize) -> Vec<Statement> {
     let mut statements: Vec<Statement> = Vec::new();
     let mut is_new_statement = true;
-    while let Some((line, token)) = tokens.next() {
+    while let Some((id, (line, token))) = tokens.next() {
         match token {
             Token::Word(word) => match statements.last_mut().filter(|_| !is_new_statement) {
                 Some(statement) => statement.words.push(word),
                 None => {
                     is_new_statement = false;
-                    statements.push(Statement::new(line, word));
+                    statements.push(Statement::new(id, line, word));
                 }
             },
             // The brace may be on the line after its keyword.
             Token::OpenBrace if depth < DEPTH_MAX => {
                 if statements.is_empty() {
-                    statements.push(Statement::new(line, "{".to_owned()));
+                    statements.push(Statement::new(id, line, "{".to_owned()));
                 }
                 let last = statements.len() - 1;
                 statements[last].block.extend(parse_block(tokens, depth + 1));

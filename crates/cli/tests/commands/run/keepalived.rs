@@ -12,6 +12,25 @@ fn translate(text: &str) -> CommandOutput {
     run(command)
 }
 
+fn reported_lines(output: &CommandOutput) -> Vec<usize> {
+    let numbers = output.err.lines().filter_map(|line| line.split(':').nth(2));
+    numbers.map(|number| number.parse().unwrap()).collect()
+}
+
+/// Asserts that the translation reports the lines that end with `#?`, and no others.
+fn assert_reports_marked_lines(text: &str) -> CommandOutput {
+    let marked = text.lines().zip(1..).filter(|(line, _)| line.ends_with("#?"));
+    let output = translate(text);
+    let mut reported = reported_lines(&output);
+    reported.dedup();
+    assert_eq!(
+        reported,
+        Vec::from_iter(marked.map(|(_, number)| number)),
+        "{output:?}"
+    );
+    output
+}
+
 #[test]
 fn a_configuration_is_translated_and_each_untranslated_line_is_reported() {
     let output = translate(
@@ -61,14 +80,9 @@ successes = 3
 weight = 10
 "#;
     assert!(output.out.ends_with(expected), "{}", output.out);
-    let reported: Vec<_> = output
-        .err
-        .lines()
-        .filter_map(|line| line.split(':').nth(2))
-        .collect();
     assert_eq!(
-        reported,
-        ["4", "5", "5", "9", "12", "14", "23", "25"],
+        reported_lines(&output),
+        [4, 5, 5, 7, 9, 12, 14, 23, 25],
         "{}",
         output.err
     );
@@ -122,6 +136,114 @@ fn a_sync_group_becomes_one_role_if_it_has_one_interface() {
         assert_eq!(output.out.matches("[roles.").count(), roles, "{output:?}");
         assert_eq!(output.err.contains("move separately"), roles == 2, "{output:?}");
     }
+}
+
+#[test]
+fn a_sync_group_that_is_left_out_names_each_of_its_hooks_and_checks() {
+    assert_reports_marked_lines(
+        "vrrp_sync_group both { #?
+            group { inside outside }
+            notify_master up #?
+            notify_fault broken #?
+            track_script { #?
+                uplink
+            }
+        }
+        vrrp_script uplink { #?
+            script works
+        }
+        vrrp_instance inside {
+            interface eth0
+            virtual_ipaddress { 192.0.2.1 }
+        }
+        vrrp_instance outside {
+            interface eth1
+            virtual_ipaddress { 198.51.100.1 }
+        }",
+    );
+}
+
+#[test]
+fn a_sync_group_names_the_settings_that_its_members_lose() {
+    let output = assert_reports_marked_lines(
+        "vrrp_instance A {
+            interface eth0
+            priority 150
+            advert_int 2
+            virtual_ipaddress { 192.0.2.1 }
+        }
+        vrrp_instance same {
+            interface eth0
+            priority 150
+            advert_int 2
+            virtual_ipaddress { 192.0.2.2 }
+        }
+        vrrp_instance default-priority { #?
+            interface eth0
+            nopreempt #?
+            preempt_delay 5 #?
+            advert_int 3 #?
+            virtual_ipaddress { 192.0.2.3 }
+        }
+        vrrp_sync_group G {
+            group {
+                A same
+                default-priority
+                missing #?
+            }
+            track_interface { eth1 weight 5 }
+            sync_group_tracking_weight
+            notify_fault broken
+        }
+        vrrp_sync_group again { #?
+            group { A }
+        }",
+    );
+    assert_eq!(output.out.matches("\n[roles.").count(), 1, "{output:?}");
+}
+
+#[test]
+fn a_statement_that_is_replaced_changed_or_unused_is_named() {
+    let output = assert_reports_marked_lines(
+        r#"$PASSWORD=secret #?
+        vrrp_script check { #?
+            script replaced
+        }
+        vrrp_script check {
+            script "${_PWD}/check" #?
+            interval 1 #?
+            interval 2
+            weight 5 #?
+        }
+        vrrp_script empty { } #?
+        vrrp_instance A {
+            interface eth0 #?
+            virtual_router_id 51 #?
+            unicast_peer { 192.0.2.2 } #?
+            priority 1 #?
+            priority 2 {
+                stray #?
+            }
+            advert_int 60 #?
+            nopreempt
+            preempt_delay 5 #?
+            track_script { check weight 7 }
+            virtual_ipaddress {
+                198.51.100.1 dev eth1
+                192.0.2.10 #?
+            }
+        }
+        vrrp_instance B {
+            state MASTER #?
+            preempt_delay 5 #?
+            interface eth0
+            virtual_ipaddress { 192.0.2.11 }
+        }"#,
+    );
+    // The second address belongs on eth0, so it must not follow the first one to eth1.
+    assert!(output.out.contains("vip = [\"198.51.100.1"), "{output:?}");
+    assert!(!output.out.contains("\"192.0.2.10"), "{output:?}");
+    assert!(!format!("{output:?}").contains("secret"));
 }
 
 #[test]
