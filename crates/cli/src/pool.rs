@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, Pool, v1};
+use quorate_client::{Client, Error, Pool, v1};
 use quorate_types::text::shell_word;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -15,7 +15,6 @@ use crate::output::{Output, TableRow};
 use crate::{pool_items, pool_policy};
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const NEW_ITEM_WEIGHT: u64 = 1;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -250,22 +249,31 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     arguments.connection.run(run).await
 }
 
-/// An existing item keeps what is not given.
+/// An existing item keeps what is not given. No path reads the item, so none can undo a concurrent change.
 async fn put_item(pool: &Pool, key: &str, payload: Option<&str>, weight: Option<u64>) -> Result<(), Failure> {
-    let weight = match weight {
-        Some(weight) => {
-            if payload.is_none() && pool.set_weight(key, weight).await? {
-                return Ok(());
-            }
-            weight
-        }
-        None => match pool.get(key).await? {
-            Some(_) if payload.is_none() => return Ok(()),
-            Some(item) => item.weight,
-            None => NEW_ITEM_WEIGHT,
-        },
-    };
-    Ok(pool.put(key, payload.unwrap_or_default(), weight).await?)
+    match (payload, weight) {
+        (Some(payload), Some(weight)) => return Ok(pool.put(key, payload, weight).await?),
+        // Unlike a patch, this cannot add data, so a cluster that is short of memory accepts it.
+        (None, Some(weight)) if pool.set_weight(key, weight).await? => return Ok(()),
+        _ => {}
+    }
+    match pool.patch(key, payload.map(str::as_bytes), weight).await {
+        Err(error) if is_unsupported(&error) => Err(Failure::Failed(
+            "nothing was changed; until every replica runs 0.11.0 or later, give both the payload and --weight"
+                .to_owned(),
+        )),
+        result => Ok(result?),
+    }
+}
+
+/// Whether a replica of 0.10.0 keeps the cluster from serving a patch.
+fn is_unsupported(error: &Error) -> bool {
+    match error {
+        Error::Protocol { message, .. } => message.starts_with("Unimplemented"),
+        // That release requires root for a method that it does not know. A patch itself never needs root.
+        Error::Denied { message } => message.contains("root role"),
+        _ => error.reason() == Some(v1::Reason::FeatureLevel),
+    }
 }
 
 async fn list_pools(client: &Client, output: &Output) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use quorate_types::limits::SESSION_TTL_MS_MAX;
 use serde_json::json;
 
 use crate::exit::Failure;
-use crate::output::Output;
+use crate::output::{Output, print_note};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -45,12 +45,20 @@ pub(crate) async fn run(arguments: &Arguments, client: &Client, output: &Output)
     change.standbys = arguments.standbys;
     change.set_aside_after_crashes = arguments.set_aside_after_crashes;
     change.prepared_updates = arguments.prepared_updates;
-    if change != v1::PoolPolicy::default() {
-        // A user that may not read the result fails before the change.
-        pool.policy().await?;
+    let is_change = change != v1::PoolPolicy::default();
+    if is_change {
         pool.set_policy(change).await?;
     }
-    let policy = pool.policy().await?;
+    let policy = match pool.policy().await {
+        // The change needs no right to read, and a failure would suggest that it was not made.
+        Err(error) if is_change => {
+            print_note(&format!("cannot show the new policy: {error}"));
+            return output.print(&json!({ "pool": arguments.pool, "changed": true }), || {
+                format!("the policy of the pool {} is changed\n", arguments.pool)
+            });
+        }
+        policy => policy?,
+    };
     // A policy may precede the pool's items, so a mistyped name is no error.
     let is_in_use = |found: &v1::PoolInfo| found.name == arguments.pool && found.items + found.workers > 0;
     let note = match client.pools().await {

@@ -80,6 +80,27 @@ impl Pool {
             .await
     }
 
+    /// Like [`Self::put`], but an existing item keeps the fields that are `None`. Unlike a get and a put, it cannot undo
+    /// a concurrent change. A new item has an empty payload and the weight 1 by default. Needs feature level 16.
+    pub async fn patch(
+        &self,
+        key: impl Into<String>,
+        payload: Option<&[u8]>,
+        weight: Option<u64>,
+    ) -> Result<(), Error> {
+        let key: String = key.into();
+        let request = |request| v1::PatchPoolItemRequest {
+            pool: self.name.clone(),
+            key: key.clone(),
+            payload: payload.map(<[u8]>::to_vec),
+            weight,
+            request,
+        };
+        let (ids, timeout) = (&self.handle.core().request_ids, self.handle.call_timeout());
+        ids.write_to("/quorate.v1.PoolItems/PatchPoolItem", timeout, request)
+            .await
+    }
+
     /// Changes only an item's weight, and returns whether the item exists. Unlike a get and a put, it cannot bring
     /// back an old payload or a deleted item. Needs feature level 13.
     pub async fn set_weight(&self, key: impl Into<String>, weight: u64) -> Result<bool, Error> {

@@ -40,6 +40,7 @@ fn object_count(command: &CoordinatorCommand) -> Option<usize> {
         Command::Work(work) => item_count(work),
         Command::Pool(pool) => match &pool.change {
             PoolChange::Put { .. }
+            | PoolChange::Patch { .. }
             | PoolChange::Delete(_)
             | PoolChange::SetWeight { .. }
             | PoolChange::SetValue { .. } => Some(1),

@@ -29,6 +29,9 @@ impl CoordinatorCommand {
 impl PoolCommand {
     /// See [`CoordinatorCommand::grows_state`].
     pub fn grows_state(&self) -> bool {
-        matches!(self.change, PoolChange::Put { .. } | PoolChange::SetValue { .. })
+        matches!(
+            self.change,
+            PoolChange::Put { .. } | PoolChange::Patch { .. } | PoolChange::SetValue { .. }
+        )
     }
 }

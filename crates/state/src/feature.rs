@@ -96,6 +96,9 @@ pub const OWNER_CHECKS_AND_VALUES: u32 = 15;
 /// An item that fails after it was ready is retried within a second, however long that goes on.
 pub const QUICK_RETRIES: u32 = 15;
 
+/// A put of a pool's item can leave its payload or its weight as it is.
+pub const ITEM_PATCHES: u32 = 16;
+
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
 pub const FEATURE_LEVEL_MIN: u32 = 15;
 

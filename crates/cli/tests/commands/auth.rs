@@ -210,14 +210,10 @@ async fn a_user_that_may_only_write_fails_before_a_change_whose_result_it_must_r
     .unwrap();
     enable_auth(address).await;
 
-    let state = || {
-        ["pool policy p", "balance status"]
-            .map(|line| cluster.succeeds(&words(&format!("{line} --user root:se:cret"))))
-    };
+    let state = || cluster.succeeds(&words("balance status --user root:se:cret"));
     let before = state();
     // The last three name nothing that exists, so their change would fail with another error.
     for line in [
-        "pool policy p --standbys 1",
         "balance pause",
         "segment flush --all",
         "pool drain p w --wait",
@@ -228,5 +224,29 @@ async fn a_user_that_may_only_write_fails_before_a_change_whose_result_it_must_r
         assert!(error.contains("grant-permission ROLE read "), "{line}: {error}");
     }
     assert_eq!(state(), before);
-    cluster.succeeds(&words("pool put p k text --weight 1 --user writer:writer"));
+
+    // These changes read nothing, and keep what they do not name.
+    for line in [
+        "pool put p k",
+        "pool put p k --weight 3",
+        "pool put p k text",
+        "pool policy p --standbys 1",
+        "pool policy p --move-budget-percent 50",
+    ] {
+        let output = cluster.run(&words(&format!("{line} --user writer:writer")));
+        let notes_denial = output.err.contains("cannot show the new policy");
+        assert_eq!(
+            (output.code, notes_denial),
+            (Some(0), line.contains("policy")),
+            "{output:?}"
+        );
+    }
+    let read = |line: &str| cluster.json(&words(&format!("{line} --user root:se:cret")));
+    let (item, policy) = (read("pool items p"), read("pool policy p"));
+    assert_eq!(item["payload"], "text");
+    assert_eq!(item["weight"], 3);
+    assert_eq!(policy["standbys"], 1);
+    assert_eq!(policy["move_budget_percent"], 50);
+    let error = cluster.fails(&words("pool policy p --user writer:writer"));
+    assert!(error.contains("grant-permission ROLE read "), "{error}");
 }

@@ -8,7 +8,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::sick_workers::assert_page_has;
-use crate::test_cluster::{TIMEOUT, TestCluster, WAIT, words};
+use crate::test_cluster::{TIMEOUT, TestCluster, WAIT, run, words};
 
 /// Longer than any test, so that only something other than the TTL can move an item.
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -84,6 +84,7 @@ async fn a_put_changes_only_what_it_names() {
         ("a", " two", "two", 5),
         ("a", "", "two", 5),
         ("a", " three --weight 1", "three", 1),
+        ("b", "", "", 1),
     ] {
         cluster.succeeds(&words(&format!("pool put p {key}{arguments}")));
         let item = pool.get(key).await.unwrap().unwrap();
@@ -94,6 +95,26 @@ async fn a_put_changes_only_what_it_names() {
         );
     }
     assert!(!is_unused());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_put_of_a_payload_never_undoes_a_concurrent_change_of_the_weight() {
+    let cluster = TestCluster::start(1).await;
+    let pool = cluster.local.client().unwrap().pool("p");
+    pool.put("k", "", 1).await.unwrap();
+    let puts =
+        Vec::from_iter((0..10).map(|round| cluster.command(&["pool", "put", "p", "k", &round.to_string()])));
+    let putting =
+        tokio::task::spawn_blocking(move || puts.into_iter().map(run).all(|put| put.code == Some(0)));
+    let mut weight = 1;
+    while !putting.is_finished() {
+        weight += 1;
+        assert!(pool.set_weight("k", weight).await.unwrap());
+        assert_eq!(pool.get("k").await.unwrap().unwrap().weight, weight);
+    }
+    assert!(putting.await.unwrap());
+    let item = pool.get("k").await.unwrap().unwrap();
+    assert_eq!((&item.payload[..], item.weight), (&b"9"[..], weight));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -318,6 +339,12 @@ async fn a_new_weight_keeps_the_run_and_does_not_revive_a_stopping_item() {
     assert!(!pool.set_weight("k", 9).await.unwrap());
     assert_eq!(pool.workers().await.unwrap()[0].weight, 7);
     assert_eq!((monitor.state().connected, monitor.state().running), (true, 1));
+
+    // A new item of that key inherits nothing from the one that is stopping.
+    pool.patch("k", None, None).await.unwrap();
+    let item = pool.get("k").await.unwrap().unwrap();
+    assert_eq!((item.payload.len(), item.weight), (0, 1));
+    pool.delete("k").await.unwrap();
     drop(guard);
     worker.close().await.unwrap();
     assert_eq!((monitor.state().connected, monitor.state().running), (false, 0));

@@ -1,4 +1,4 @@
-//! The `PoolItems` service: batch puts, and changes of weight.
+//! The `PoolItems` service: batch puts, and changes of a part of an item.
 
 use quorate_api::v1;
 use quorate_coordinator::{CoordinatorReply, PoolChange, WorkReply};
@@ -26,6 +26,23 @@ impl v1::pool_items_server::PoolItems for PoolItems {
         let proposal = batch_proposal(request.into_inner()).map_err(status::malformed)?;
         self.0.propose(&proposal, deadline).await?;
         Ok(Response::new(v1::PutPoolItemsResponse {}))
+    }
+
+    async fn patch_pool_item(
+        &self,
+        request: Request<v1::PatchPoolItemRequest>,
+    ) -> RpcResult<v1::PatchPoolItemResponse> {
+        self.0
+            .require_pool_user(&request, &request.get_ref().pool)
+            .await?;
+        let deadline = deadline::for_call(request.metadata());
+        let item = request.into_inner();
+        let (key, payload, weight) = (item.key, item.payload.map(Into::into), item.weight);
+        let mut proposal =
+            proposal(item.pool, PoolChange::Patch { key, payload, weight }).map_err(status::malformed)?;
+        proposal.request_id = request_id(item.request).map_err(status::malformed)?;
+        self.0.propose(&proposal, deadline).await?;
+        Ok(Response::new(v1::PatchPoolItemResponse {}))
     }
 
     async fn set_pool_item_weight(

@@ -45,7 +45,7 @@ const RULES: &[(Rule, &[(&str, &str)])] = &[
     (
         Rule::Pool(Manage),
         &[
-            ("PoolItems", "PutPoolItems SetPoolItemWeight"),
+            ("PoolItems", "PutPoolItems PatchPoolItem SetPoolItemWeight"),
             ("PoolPolicies", "SetPoolPolicy"),
             (
                 "Pools",

@@ -55,6 +55,7 @@ pub(crate) fn execute(txn: &mut Txn<'_>, command: &Command) -> Result<Reply, Rej
 pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<Reply, Rejection> {
     pool::with_pool(txn, &command.pool, |txn, own| match &command.change {
         PoolChange::Put { key, payload, weight } => pool::put(txn, own, key, payload, *weight),
+        PoolChange::Patch { key, payload, weight } => pool::patch(txn, own, key, payload.as_ref(), *weight),
         PoolChange::Delete(key) => pool::delete(txn, own, key),
         PoolChange::SetWeight { key, weight } => pool::set_weight(txn, key, *weight),
         PoolChange::SetValue { key, value } => pool::set_value(txn, own, key, value),

@@ -109,6 +109,29 @@ pub(super) fn put(
     Ok(DONE)
 }
 
+pub(super) fn patch(
+    txn: &mut Txn<'_>,
+    pool: &mut Pool,
+    key: &str,
+    payload: Option<&Bytes>,
+    weight: Option<u64>,
+) -> Result<Reply, Rejection> {
+    check_name("key", key)?;
+    // A deleted item keeps its work item until the owner has stopped, but a new item must not inherit that weight.
+    let stored = ITEMS.get(txn, key).and_then(|item| {
+        let state = work::work_state(txn, name::find(txn, key)?)?;
+        Some((item.payload, state.weight))
+    });
+    let (old_payload, old_weight) = stored.unwrap_or((Bytes::new(), 1));
+    put(
+        txn,
+        pool,
+        key,
+        payload.unwrap_or(&old_payload),
+        weight.unwrap_or(old_weight),
+    )
+}
+
 pub(super) fn set_weight(txn: &mut Txn<'_>, key: &str, weight: u64) -> Result<Reply, Rejection> {
     check_pool_item(key, &[], weight)?;
     // A deleted item keeps its work item until the owner has stopped, and an update would revive that.

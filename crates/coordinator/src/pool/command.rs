@@ -32,6 +32,7 @@ impl PoolCommand {
             }
             PoolChange::SetPolicy(_) => feature::LASTING_RUNS,
             PoolChange::Join { stopped: Some(_), .. } => feature::WORKER_DEADLINES,
+            PoolChange::Patch { .. } => feature::ITEM_PATCHES,
             PoolChange::SetWeight { .. } => feature::ITEM_WEIGHTS,
             PoolChange::SetValue { .. } => feature::OWNER_CHECKS_AND_VALUES,
             PoolChange::Work(command) => command.feature_level().max(feature::POOLS),
@@ -50,6 +51,12 @@ pub enum PoolChange {
         key: String,
         payload: Bytes,
         weight: u64,
+    },
+    /// Like `Put`, but an existing item keeps the fields that are `None`.
+    Patch {
+        key: String,
+        payload: Option<Bytes>,
+        weight: Option<u64>,
     },
     /// Deletes the item with this key, if it exists.
     Delete(String),
@@ -97,6 +104,7 @@ pub struct RunReport {
 stored_enum! {
     PoolChange <=> StoredChange {
         Put { key, payload, weight } <=> Put(v1::PutPoolItem { key, payload, weight });
+        Patch { key, payload, weight } <=> Patch(v1::PatchPoolItem { key, payload, weight });
         Delete(key) <=> Delete(key);
         SetPolicy(settings) <=> SetPolicy(settings);
         SetWeight { key, weight } <=> SetWeight(v1::SetPoolItemWeight { key, weight });

@@ -63,6 +63,7 @@ fn steps() -> Vec<LogStep> {
             results_around_the_size_limit(),
             fenced_writes(),
             checked_txns(),
+            item_patches(),
             etcd_operations(),
             role_election(),
         ]
@@ -171,6 +172,23 @@ fn fenced_writes() -> Vec<LogStep> {
         command,
     };
     [grant(78), grant(79), write.clone(), revoke, write]
+        .map(step)
+        .into()
+}
+
+/// Creates an item without a payload, changes each of its fields alone, and then none.
+fn item_patches() -> Vec<LogStep> {
+    let step = |(payload, weight): (Option<&'static str>, Option<u64>)| {
+        let (key, payload) = ("k".into(), payload.map(Bytes::from));
+        LogStep {
+            timestamp_ms: 1,
+            request: None,
+            command: PoolChange::Patch { key, payload, weight }
+                .in_pool("patched")
+                .into(),
+        }
+    };
+    [(None, Some(2)), (Some("p"), None), (None, Some(3)), (None, None)]
         .map(step)
         .into()
 }

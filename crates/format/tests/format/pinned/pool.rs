@@ -37,6 +37,14 @@ fn commands() {
     };
     for (change, want) in [
         (Change::Put(put), "0a017012080a016b1201761803"),
+        (
+            Change::Patch(PatchPoolItem {
+                key: "k".into(),
+                payload: Some("".into()),
+                weight: Some(3),
+            }),
+            "0a017072070a016b12001803",
+        ),
         (Change::Delete("k".into()), "0a01701a016b"),
         (
             Change::SetWeight(SetPoolItemWeight {

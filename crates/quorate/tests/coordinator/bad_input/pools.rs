@@ -33,6 +33,11 @@ pub(super) fn cases() -> Vec<Case> {
             => InvalidArgument, "items", "key is empty";
         "a large weight" SetPoolItemWeightRequest { pool: string("p"), key: string("k"), weight: u64::MAX }
             => InvalidArgument, "INVALID_PARAMETER", "weight must be from 0 to 1000000";
+        "no key" PatchPoolItemRequest { pool: string("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
+        "a large payload" PatchPoolItemRequest { pool: string("p"), key: string("k"), payload: Some(vec![0; 65_537]) }
+            => InvalidArgument, "INVALID_PARAMETER", "payload is longer than 65536 bytes";
+        "a large weight" PatchPoolItemRequest { pool: string("p"), key: string("k"), weight: Some(u64::MAX) }
+            => InvalidArgument, "INVALID_PARAMETER", "weight must be from 0 to 1000000";
         "no key" DeletePoolItemRequest { pool: string("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
         "a long prefix" ListPoolItemsRequest { prefix: long() } => InvalidArgument, "prefix", TOO_LONG;
         "a long pool" ListPoolWorkersRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
