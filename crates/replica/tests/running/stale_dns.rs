@@ -78,6 +78,33 @@ fn pods_that_swap_their_addresses_say_who_responds_and_recover_with_dns() {
 }
 
 #[test]
+fn names_that_lead_to_another_cluster_one_after_the_other_stop_no_replica() {
+    run(async {
+        let mut pods = Pods::default();
+        pods.bootstrap(3).await;
+        for ordinal in 0..3 {
+            pods.stop(ordinal).await;
+        }
+        // Two other installations, each of one replica with a peer's name.
+        for ordinal in [1, 2] {
+            let config = pods.config(ordinal, &[ordinal], false, "other.svc");
+            pods.start_in_slot(ordinal + 10, config).await;
+        }
+        pods.wait_ready(&[11, 12]).await;
+        pods.start(0).await;
+        for ordinal in [1, 2] {
+            pods.net()
+                .dns
+                .insert(pod_host(ordinal), vec![pods.ips[&(ordinal + 10)]]);
+            sleep(3 * READY_WITHIN).await;
+            pods.refresh_name(ordinal);
+        }
+        pods.start(1).await;
+        pods.wait_ready(&[0, 1]).await;
+    });
+}
+
+#[test]
 fn a_pod_that_lost_its_volume_rejoins_while_its_name_is_stale() {
     run(async {
         let mut pods = Pods::default();

@@ -77,7 +77,7 @@ pub(crate) async fn identify_peer(
     address: &str,
     network: &Arc<dyn Network>,
 ) -> Result<PeerIdentity, String> {
-    PeerPoller::new(network).identify(name, address).await
+    PeerPoller::new(network, None).identify(name, address).await
 }
 
 /// Asks peers repeatedly, and keeps the connections that work. With slow handshakes, new connections to
@@ -85,12 +85,17 @@ pub(crate) async fn identify_peer(
 pub(crate) struct PeerPoller<'a> {
     network: &'a Arc<dyn Network>,
     clients: BTreeMap<String, PeerClient<PeerChannel>>,
+    /// The caller's cluster, or else the first that a peer has named.
+    cluster: Option<ClusterId>,
 }
 
 impl<'a> PeerPoller<'a> {
-    pub(crate) fn new(network: &'a Arc<dyn Network>) -> Self {
-        let clients = BTreeMap::new();
-        Self { network, clients }
+    pub(crate) fn new(network: &'a Arc<dyn Network>, cluster: Option<ClusterId>) -> Self {
+        Self {
+            network,
+            clients: BTreeMap::new(),
+            cluster,
+        }
     }
 
     pub(crate) async fn identify(
@@ -104,6 +109,13 @@ impl<'a> PeerPoller<'a> {
         };
         let identity = identify(&mut client, name, address).await?;
         self.clients.insert(address.to_owned(), client);
+        // A name may still lead to a replica of the same name in another cluster, so all are resolved again.
+        if identity
+            .cluster
+            .is_some_and(|theirs| *self.cluster.get_or_insert(theirs) != theirs)
+        {
+            self.clients.clear();
+        }
         Ok(identity)
     }
 }

@@ -295,7 +295,7 @@ impl Bootstrap {
         };
         let started = Instant::now();
         let (mut all_empty_since, mut log_at) = (None, started);
-        let mut poller = PeerPoller::new(network);
+        let mut poller = PeerPoller::new(network, self.cluster.get().copied());
         loop {
             let (mut responses, missing) = self.ask_peers(&mut poller).await;
             let is_new = directory.is_none() && responses.values().all(|response| response.cluster.is_none());
@@ -460,7 +460,7 @@ impl Bootstrap {
         own_cluster: ClusterId,
         network: &Arc<dyn Network>,
     ) -> Option<Fault> {
-        let (mut pause, mut poller) = (ROUND_PAUSE, PeerPoller::new(network));
+        let (mut pause, mut poller) = (ROUND_PAUSE, PeerPoller::new(network, Some(own_cluster)));
         let mut warned = BTreeSet::new();
         loop {
             let mut responses = BTreeMap::new();
