@@ -34,16 +34,16 @@ var shardKeys = func() (keys []string) {
 }()
 
 type design struct {
-	Name           string
-	OnEtcd, Strict bool
-	Copies         int
+	Name                  string
+	OnEtcd, AllowsOverlap bool
+	Copies                int
 	// The caller also tries the worker that has the copy.
 	TriesSecond bool
 }
 
 var designs = []design{
-	{Name: "quorate", Copies: 1},
-	{Name: "quorate-strict", Copies: 1, Strict: true},
+	{Name: "quorate", Copies: 1, AllowsOverlap: true},
+	{Name: "quorate-strict", Copies: 1},
 	{Name: "etcd", OnEtcd: true},
 	{Name: "etcd-preloaded", OnEtcd: true, Copies: 1},
 	{Name: "etcd-second", OnEtcd: true, Copies: 1, TriesSecond: true},
@@ -136,12 +136,12 @@ func withFlags() error {
 	return err
 }
 
-// To save time, the power-off and strict mode, which wait for the TTL, run only with the short load.
+// To save time, the power-off and the default mode, which wait for the TTL, run only with the short load.
 func setups(rounds int) (all []setup) {
 	for _, d := range designs {
 		for _, fault := range append(slices.Repeat([]string{kill, powerOff}, rounds), rollingRestart) {
 			all = append(all, setup{design: d, Load: shortLoad, Fault: fault})
-			if !d.Strict && fault != powerOff {
+			if (d.OnEtcd || d.AllowsOverlap) && fault != powerOff {
 				all = append(all, setup{design: d, Load: longLoad, Fault: fault})
 			}
 		}

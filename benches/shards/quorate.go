@@ -19,7 +19,7 @@ func runQuorateWorker(ctx context.Context, c workerConfig) error {
 	if err != nil {
 		return err
 	}
-	worker := quorate.Worker{Pool: poolName, Name: c.Address, Address: c.Address, TTL: ttl, Strict: c.Strict, DrainTimeout: settleTimeout}
+	worker := quorate.Worker{Pool: poolName, Name: c.Address, Address: c.Address, TTL: ttl, AllowOverlap: c.AllowsOverlap, DrainTimeout: settleTimeout}
 	return worker.RunPrepared(ctx, conn, func(ctx context.Context, shard quorate.ItemCopy) error {
 		return service.run(ctx, shard.Key, func() (func(), error) {
 			item, err := shard.Ownership(ctx)

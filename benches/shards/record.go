@@ -58,7 +58,7 @@ func (r record) cell(design string, load float64, fault string) (text string, me
 }
 
 func (r record) table() string {
-	text := "| Fault | Load | Quorate | Quorate, strict | etcd | etcd, preloaded | etcd, second worker | The best etcd / Quorate |\n|---|--:|--:|--:|--:|--:|--:|--:|\n"
+	text := "| Fault | Load | Quorate, overlap allowed | Quorate, default | etcd | etcd, preloaded | etcd, second worker | The best etcd / Quorate |\n|---|--:|--:|--:|--:|--:|--:|--:|\n"
 	for _, fault := range []string{kill, rollingRestart, powerOff} {
 		for _, load := range []float64{shortLoad.Seconds(), longLoad.Seconds()} {
 			if !slices.ContainsFunc(r.Rounds, func(r round) bool { return r.Load == load && r.Fault == fault }) {

@@ -62,11 +62,9 @@ func TestTheHurryEndsAfterTheCalls(t *testing.T) {
 }
 
 func TestAnUrgentWorkerIsAheadOfTheStagger(t *testing.T) {
-	for _, worker := range []Worker{{Strict: true, TTL: time.Hour}, {TTL: 2 * time.Second}} {
-		s := newScripted(t, worker, withEndlessStagger)
-		s.elect(2, 2)
-		s.at(2)
-	}
+	s := newScripted(t, Worker{TTL: 2 * time.Second}, withEndlessStagger)
+	s.elect(2, 2)
+	s.at(2)
 }
 
 func TestAnotherWorkerFollowsTheOldLeadersRedirectWithoutHurry(t *testing.T) {

@@ -44,7 +44,7 @@ func LoadDeadline(deadline time.Duration) PolicySetting {
 	return policySetting(func(p *wire.PoolPolicy) { p.LoadDeadlineMs = policyMillis(deadline) })
 }
 
-// RestartGrace sets how long a worker that is not strict keeps its items after its connection has closed.
+// RestartGrace sets how long a worker that allows an overlap keeps its items after its connection has closed.
 func RestartGrace(grace time.Duration) PolicySetting {
 	return policySetting(func(p *wire.PoolPolicy) { p.RestartGraceMs = policyMillis(grace) })
 }

@@ -156,15 +156,11 @@ func (s *session) attach(ctx context.Context, own, older *attachment) (isFinal b
 
 // isUrgent is true if the session has no time to wait until the replicas have notified all their clients of a new leader.
 func (s *session) isUrgent() bool {
-	return s.Strict || s.TTL/keepaliveDivisor < silence
+	return s.TTL/keepaliveDivisor < silence
 }
 
 // pause spreads the resumes at a new leader. It returns how long that leader may then still be busy with the others.
 func (s *session) pause(ctx context.Context, streamEndedAt time.Time) time.Duration {
-	// A strict worker keeps all the time until its deadline for itself.
-	if s.Strict {
-		return 0
-	}
 	window := min(time.Duration(s.resumeWithinMs.Load())*time.Millisecond, s.TTL/resumeMaxDivisor)
 	earliest := min(window/2, headStart)
 	pause := earliest + rand.N(window-earliest+1)

@@ -131,7 +131,7 @@ func (s *sessionStream) open(ctx context.Context) (grpc.ClientStream, error) {
 	}
 	// RecvMsg returns the error of a failed send.
 	_ = stream.SendMsg(&wire.JoinPoolRequest{Open: &wire.OpenPoolSession{
-		Pool: s.Pool, Name: s.Name, TtlMs: uint64(s.TTL.Milliseconds()), Strict: s.Strict, Address: s.Address,
+		Pool: s.Pool, Name: s.Name, TtlMs: uint64(s.TTL.Milliseconds()), Address: s.Address,
 		Capacity: s.Capacity, SessionId: s.opened.Load().GetSessionId(), Epoch: s.opened.Load().GetEpoch(),
 	}})
 	return stream, nil

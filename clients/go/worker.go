@@ -20,10 +20,9 @@ type Worker struct {
 	Pool string
 	// Name is unique in the pool: a worker fences its predecessor of the same name.
 	Name string
-	// Strict makes the items of a lost worker wait for the whole TTL, also if its closed connections suggest a crash.
-	Strict bool
-	// AllowOverlap lets the handlers run on while the session is not renewed, as in an outage of the cluster. An item can
-	// then run on two workers for any length of time, so check its token at each write.
+	// AllowOverlap lets the handlers run on while the session is not renewed, as in an outage of the cluster, and lets the
+	// items move soon after a crash. An item can then run on two workers for any length of time, so check its token at each
+	// write. By default, the items of a lost worker move only after the whole TTL.
 	AllowOverlap bool
 	// TTL is how long the session lasts without a renewal: 1 s to 24 h, and 10 s by default. The worker cancels all
 	// handlers after two thirds of it, and so before their items can move.
@@ -58,9 +57,6 @@ func (w Worker) Run(ctx context.Context, conn *Conn, handler Handler) error {
 	}
 	if w.StopTimeout < 0 {
 		return fmt.Errorf("the stop timeout must not be negative, but is %v", w.StopTimeout)
-	}
-	if w.Strict && w.AllowOverlap {
-		return errors.New("a strict worker cannot allow an overlap")
 	}
 	w.Logger = cmp.Or(w.Logger, slog.Default()).With("pool", w.Pool, "worker", w.Name)
 	for ctx.Err() == nil {

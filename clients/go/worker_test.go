@@ -87,7 +87,7 @@ func (s *scripted) awaitState(want WorkerState) {
 }
 
 func TestAStuckHandlerIsShownAndIsReportedOnlyWhenItEnds(t *testing.T) {
-	s := newScripted(t, Worker{Strict: true, TTL: time.Hour, StopTimeout: time.Millisecond})
+	s := newScripted(t, Worker{TTL: time.Hour, StopTimeout: time.Millisecond})
 	s.order(wire.RunOrder_ACTION_RUN, "stuck")
 	s.expect(wire.RunReport_STATE_READY, "stuck")
 	s.order(wire.RunOrder_ACTION_STOP, "stuck")
@@ -162,10 +162,6 @@ func TestWithoutAStopTimeoutOnlyALostSessionEndsTheWaitForAStuckHandler(t *testi
 	equal(t, len(stopped), 0)
 	runs.giveUpOnStuck()
 	equal(t, errors.Is(<-stopped, ErrStopTimeout), true)
-}
-
-func TestAStrictWorkerCannotAllowAnOverlap(t *testing.T) {
-	equal(t, Worker{Strict: true, AllowOverlap: true}.Run(context.Background(), nil, nil) != nil, true)
 }
 
 func TestAWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {

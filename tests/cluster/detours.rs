@@ -106,10 +106,14 @@ impl Setup {
     }
 
     /// The channel gets a message whenever the worker starts the pool's item.
-    async fn join_pool(&self, name: &str, is_strict: bool) -> (PoolWorker, UnboundedReceiver<()>) {
+    async fn join_pool(&self, name: &str, allows_overlap: bool) -> (PoolWorker, UnboundedReceiver<()>) {
         let (started, starts) = unbounded_channel();
         let builder = Worker::pool(&self.client, "pool", name);
-        let builder = if is_strict { builder.strict() } else { builder };
+        let builder = if allows_overlap {
+            builder.allow_overlap()
+        } else {
+            builder
+        };
         let worker = builder.start(move |_| {
             let _ = started.send(());
             std::future::pending()
@@ -304,11 +308,11 @@ async fn a_slow_response_does_not_delay_the_next_search_of_a_candidate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_worker_keeps_its_item_if_a_proxy_loses_only_its_stream() {
+async fn a_worker_keeps_its_item_if_a_proxy_loses_only_its_stream() {
     const KEEPALIVE: [u8; 7] = [0, 0, 0, 0, 2, 0x12, 0];
     const FRAME_BYTES: usize = 9 + KEEPALIVE.len();
     let setup = Setup::new(3, SECOND).await;
-    let (_worker, mut starts) = setup.join_pool("worker", true).await;
+    let (_worker, mut starts) = setup.join_pool("worker", false).await;
     starts.recv().await.unwrap();
     let (open, lost) = (setup.network.last_connection(), Arc::new(OnceLock::new()));
     let first_frame = Arc::clone(&lost);
@@ -352,20 +356,12 @@ async fn a_worker_that_is_cut_off_stops_its_item_in_time_unless_it_allows_an_ove
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_worker_cannot_allow_an_overlap() {
-    let setup = Setup::new(1, SECOND).await;
-    let builder = Worker::pool(&setup.client, "pool", "worker");
-    let started = builder.strict().allow_overlap().start(async |_| Ok(())).await;
-    assert!(matches!(started, Err(quorate_client::Error::Invalid { .. })));
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_item_of_a_dropped_worker_moves_after_the_grace_unless_it_is_strict() {
-    for (is_strict, seconds) in [(false, 3..4), (true, 8..12)] {
+async fn the_item_of_a_dropped_worker_moves_after_the_grace_only_if_it_allows_an_overlap() {
+    for (allows_overlap, seconds) in [(true, 3..4), (false, 8..12)] {
         let setup = Setup::new(1, 3 * SECOND).await;
-        let (dropped, mut starts) = setup.join_pool("dropped", is_strict).await;
+        let (dropped, mut starts) = setup.join_pool("dropped", allows_overlap).await;
         starts.recv().await.unwrap();
-        let (_successor, mut starts) = setup.join_pool("successor", is_strict).await;
+        let (_successor, mut starts) = setup.join_pool("successor", allows_overlap).await;
         // So many broken streams would be blamed on a proxy.
         let others = NAMES.map(|name| Worker::pool(&setup.client, "another", name).start(async |_| Ok(())));
         drop((futures_util::future::try_join_all(others).await.unwrap(), dropped));
@@ -394,7 +390,7 @@ async fn a_dropped_worker_keeps_its_item_until_the_guard_is_dropped_or_stuck() {
         assert!(timeout(20 * SECOND, starts.recv()).await.is_err());
         assert!(guard.is_cancelled());
         let _kept = is_stuck.then_some(guard);
-        let limit = if is_stuck { 15 * SECOND } else { 3 * SECOND };
+        let limit = if is_stuck { 25 * SECOND } else { 12 * SECOND };
         timeout(limit, starts.recv()).await.unwrap().unwrap();
     }
 }

@@ -13,7 +13,6 @@ use quorate_api::v1::pools_client::PoolsClient;
 use quorate_client::{Client, v1};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, advance, sleep, timeout};
-use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Streaming};
 
@@ -27,15 +26,21 @@ const TTL: Range<f64> = 9.0..11.4;
 
 #[derive(Clone, Copy, Default)]
 struct Options {
+    /// It asks for the default mode by the field, not by the header.
     is_strict: bool,
     is_forwarded: bool,
     /// Like a generated client, it does not name its process on topology streams.
     is_anonymous: bool,
     /// It keeps no deadline.
     allows_overlap: bool,
-    /// It says that it has dialled a load balancer.
-    is_behind_balancer: bool,
 }
+
+const OVERLAP: Options = Options {
+    is_strict: false,
+    is_forwarded: false,
+    is_anonymous: false,
+    allows_overlap: true,
+};
 
 /// A worker that sends a keepalive every second, and never reconnects. Dropping it is a crash.
 struct Worker {
@@ -59,14 +64,6 @@ fn of_process<T>(name: char, message: T) -> Request<T> {
     let process = u64::from(name) << 16;
     request.metadata_mut().insert("quorate-process", process.into());
     request
-}
-
-fn advertised_address(replica: &Coordinator) -> String {
-    let replica = unstable::replica(replica);
-    let (_, own) = replica.identity().unwrap();
-    let members = replica.members().borrow().clone();
-    let own = members.into_iter().find(|member| member.node == own);
-    own.unwrap().client_address
 }
 
 impl Setup {
@@ -117,14 +114,8 @@ impl Setup {
     async fn join_from(&self, process: char, pool: &str, name: char, options: Options) -> Worker {
         let channels = Vec::from_iter((0..self.replicas.len()).map(|replica| self.channel(replica)));
         let mut topologies = Vec::new();
-        for (channel, replica) in channels.iter().zip(&self.replicas) {
+        for channel in &channels {
             let mut request = of_process(process, v1::WatchTopologyRequest::default());
-            let dialled = match options.is_behind_balancer {
-                true => "balancer:2379".to_owned(),
-                false => advertised_address(replica),
-            };
-            let dialled = MetadataValue::from_bytes(dialled.as_bytes());
-            request.metadata_mut().insert_bin("quorate-dialled-bin", dialled);
             if options.is_anonymous {
                 request.metadata_mut().clear();
             }
@@ -155,7 +146,7 @@ impl Setup {
         request
             .metadata_mut()
             .insert("quorate-forward", "leader".parse().unwrap());
-        if !options.allows_overlap {
+        if !options.allows_overlap && !options.is_strict {
             request.metadata_mut().insert("quorate-deadline", 1.into());
         }
         let entry = (self.leader + usize::from(options.is_forwarded)) % channels.len();
@@ -190,13 +181,17 @@ impl Setup {
     }
 }
 
-/// The columns "Default" and "Strict".
-fn columns(default: Range<f64>, strict: Range<f64>) -> [(Options, Range<f64>); 2] {
-    let is_strict = Options {
+/// The columns "By default", for both ways to ask for it, and "With `allow_overlap`".
+fn columns(default: Range<f64>, overlap: Range<f64>) -> [(Options, Range<f64>); 3] {
+    let strict = Options {
         is_strict: true,
         ..Options::default()
     };
-    [(Options::default(), default), (is_strict, strict)]
+    [
+        (Options::default(), default.clone()),
+        (strict, default),
+        (OVERLAP, overlap),
+    ]
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,42 +205,27 @@ async fn the_worker_leaves() {
 
 #[tokio::test(start_paused = true)]
 async fn its_process_ends() {
-    for (options, want) in columns(GRACE, TTL) {
+    for (options, want) in columns(TTL, GRACE) {
         let (setup, _) = Setup::new(1, options).await;
         setup.assert_moves(want).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn its_connections_close_and_may_have_passed_a_load_balancer() {
-    for (allows_overlap, want) in [(false, TTL), (true, GRACE)] {
-        for is_anonymous in [false, true] {
-            let options = Options {
-                allows_overlap,
-                is_anonymous,
-                is_behind_balancer: !is_anonymous,
-                ..Options::default()
-            };
-            let (setup, _) = Setup::new(1, options).await;
-            setup.assert_moves(want.clone()).await;
-        }
+async fn its_connection_closes_and_it_does_not_name_its_process() {
+    for (options, want) in columns(TTL, GRACE) {
+        let options = Options {
+            is_anonymous: true,
+            ..options
+        };
+        let (setup, _) = Setup::new(1, options).await;
+        setup.assert_moves(want).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn its_load_balancer_ends_together_with_the_leader() {
-    let options = Options {
-        is_behind_balancer: true,
-        ..Options::default()
-    };
-    let (mut setup, owner) = Setup::new(3, options).await;
-    drop((setup.replicas.remove(setup.leader), owner));
-    setup.assert_moves(TTL).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn its_process_ends_together_with_the_leader() {
-    for (options, want) in columns(1.0..1.6, TTL) {
+    for (options, want) in columns(TTL, 1.0..1.6) {
         let (mut setup, owner) = Setup::new(3, options).await;
         drop((setup.replicas.remove(setup.leader), owner));
         setup.assert_moves(want).await;
@@ -258,7 +238,7 @@ async fn its_process_ends_behind_another_replica() {
         3,
         Options {
             is_forwarded: true,
-            ..Options::default()
+            ..OVERLAP
         },
     )
     .await;
@@ -268,10 +248,10 @@ async fn its_process_ends_behind_another_replica() {
 #[tokio::test(start_paused = true)]
 async fn most_workers_disconnect_at_once() {
     for (lost, want) in [(3, GRACE), (4, TTL)] {
-        let (setup, owner) = Setup::new(1, Options::default()).await;
+        let (setup, owner) = Setup::new(1, OVERLAP).await;
         let mut workers = vec![owner];
         for name in 'b'..='f' {
-            workers.push(setup.join("another", name, Options::default()).await);
+            workers.push(setup.join("another", name, OVERLAP).await);
         }
         workers.drain(..lost);
         setup.assert_moves(want).await;
@@ -301,8 +281,7 @@ async fn the_worker_cancels_only_its_session_stream() {
             1,
             Options {
                 is_anonymous,
-                allows_overlap: is_anonymous,
-                ..Options::default()
+                ..OVERLAP
             },
         )
         .await;
@@ -313,7 +292,7 @@ async fn the_worker_cancels_only_its_session_stream() {
 
 #[tokio::test(start_paused = true)]
 async fn the_worker_announces_a_new_connection() {
-    let (setup, owner) = Setup::new(1, Options::default()).await;
+    let (setup, owner) = Setup::new(1, OVERLAP).await;
     let id = owner.topologies[0]
         .metadata()
         .get("quorate-connection-id")
@@ -329,7 +308,7 @@ async fn the_worker_announces_a_new_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn its_process_reconnects_within_the_grace_period() {
-    let (setup, _) = Setup::new(1, Options::default()).await;
+    let (setup, _) = Setup::new(1, OVERLAP).await;
     sleep(SECOND / 4).await;
     let request = of_process('a', v1::WatchTopologyRequest::default());
     let _topology = ClusterClient::new(setup.channel(0))
@@ -341,7 +320,7 @@ async fn its_process_reconnects_within_the_grace_period() {
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_is_paused_and_the_worker_gives_up_its_connection() {
-    let (setup, owner) = Setup::new(1, Options::default()).await;
+    let (setup, owner) = Setup::new(1, OVERLAP).await;
     drop(owner);
     advance(14 * SECOND).await;
     setup.assert_moves(8.5..TTL.end).await;
@@ -349,7 +328,7 @@ async fn the_leader_is_paused_and_the_worker_gives_up_its_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn the_worker_misses_a_change_of_leader_while_clients_hold_all_watchers() {
-    let (mut setup, _owner) = Setup::new(3, Options::default()).await;
+    let (mut setup, _owner) = Setup::new(3, OVERLAP).await;
     let mut watchers = Vec::new();
     for replica in setup.replicas.iter().map(unstable::replica) {
         let from = replica.read_stale().unwrap().image.revision();
@@ -361,13 +340,7 @@ async fn the_worker_misses_a_change_of_leader_while_clients_hold_all_watchers() 
 
 #[tokio::test(start_paused = true)]
 async fn another_process_takes_its_name() {
-    let overlapping = Options {
-        allows_overlap: true,
-        ..Options::default()
-    };
-    // The namesake's join waits a quarter of a second for signs of a crash.
-    let ttl = TTL.start - 0.3..TTL.end;
-    for (options, want) in columns(ttl, TTL).into_iter().chain([(overlapping, AT_ONCE)]) {
+    for (options, want) in columns(TTL, AT_ONCE) {
         let (setup, _owner) = Setup::new(1, options).await;
         let _namesake = setup.join_from('z', "p", 'a', options).await;
         setup.assert_moves(want).await;
@@ -376,16 +349,10 @@ async fn another_process_takes_its_name() {
 
 #[tokio::test(start_paused = true)]
 async fn its_process_restarts_under_the_same_name() {
-    // With three others, the crashes alone would look like a load balancer's restart.
-    for others in ["", "bcd"] {
-        let (setup, owner) = Setup::new(1, Options::default()).await;
-        let mut workers = vec![owner];
-        for name in others.chars() {
-            workers.push(setup.join("another", name, Options::default()).await);
-        }
-        drop(workers);
-        let _restarted = setup.join_from('z', "p", 'a', Options::default()).await;
-        setup.assert_moves(AT_ONCE).await;
+    for (options, want) in columns(TTL, AT_ONCE) {
+        let (setup, _) = Setup::new(1, options).await;
+        let _restarted = setup.join_from('z', "p", 'a', options).await;
+        setup.assert_moves(want).await;
     }
 }
 
@@ -399,7 +366,7 @@ async fn its_process_gives_up_a_session_and_opens_another() {
 
 #[tokio::test(start_paused = true)]
 async fn a_handler_does_not_stop() {
-    for (options, want) in columns(139.0..149.0, 139.0..149.0) {
+    for (options, want) in columns(139.0..149.0, 129.0..139.0) {
         let (setup, _owner) = Setup::new(1, options).await;
         setup.client.pool("p").drain("a").await.unwrap();
         setup.assert_moves(want).await;

@@ -1,4 +1,4 @@
-//! A pool of strict workers that keeps changing during an upgrade.
+//! A pool of workers that keeps changing during an upgrade.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -81,7 +81,7 @@ impl PoolTraffic {
                     pending().await
                 }
             };
-            let worker = Worker::pool(&client, POOL, name).strict().ttl(LONG_TIMEOUT);
+            let worker = Worker::pool(&client, POOL, name).ttl(LONG_TIMEOUT);
             workers.push(worker.start_prepared(handler).await.unwrap());
         }
         Self {

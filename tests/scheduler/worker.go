@@ -51,7 +51,7 @@ func runWorker(config workerConfig) (err error) {
 		return err
 	}
 	w.scheduler = pb.NewSchedulerClient(conn)
-	member := quorate.Worker{Pool: testbed.Pool, Name: w.Name, Strict: !w.Control, AllowOverlap: w.Control, TTL: ttl}
+	member := quorate.Worker{Pool: testbed.Pool, Name: w.Name, AllowOverlap: w.Control, TTL: ttl}
 	if !w.Prepares {
 		return member.Run(context.Background(), conn, w.runShard)
 	}

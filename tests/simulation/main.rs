@@ -18,7 +18,7 @@
 //! - In about half of the runs they use `quorate proxy`, and no write with a long deadline may fail.
 //! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold
 //!   ([`invariants`], `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
-//! - The tokens of pool items rise, and strict [`owners`] never overlap. No former owner's report or checked
+//! - The tokens of pool items rise, and [`owners`] never overlap by default. No former owner's report or checked
 //!   write is accepted.
 //! - An embedding program's transactions keep the invariants of its tables, beside plain writes and abandoned
 //!   calls. Each call is applied once, and the program's view equals its tables.

@@ -1,4 +1,4 @@
-//! Checks the owners of pool items: each token has one run, tokens rise, strict owners never overlap, and nothing
+//! Checks the owners of pool items: each token has one run, tokens rise, exclusive owners never overlap, and nothing
 //! is accepted from a former owner.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +22,11 @@ struct Runs {
 }
 
 impl OwnerChecker {
-    /// A worker that is not strict may get its order after the item has moved on, so its starts have no order.
-    pub(crate) fn start(&mut self, item: &str, token: u64, is_strict: bool) -> Result<(), String> {
+    /// A worker that allows an overlap may get its order after the item has moved on, so its starts have no order.
+    pub(crate) fn start(&mut self, item: &str, token: u64, is_exclusive: bool) -> Result<(), String> {
         self.starts += 1;
         let runs = self.items.entry(item.to_owned()).or_default();
-        if is_strict && (!runs.running.is_empty() || runs.started.last() > Some(&token)) {
+        if is_exclusive && (!runs.running.is_empty() || runs.started.last() > Some(&token)) {
             return Err(format!("{item} started with token {token}, despite {runs:?}"));
         }
         if !runs.started.insert(token) {

@@ -29,7 +29,7 @@ class Pool:
         self.workers, self.events = {}, []
         # With the events of copies.
         self.all_events = []
-        self._program, self._labels, self._modes = program, {}, {}
+        self._program, self._labels = program, {}
         # The workers whose runs may overlap with their successors'.
         self.may_overlap = set()
         # All workers print to one socket, so the events are in their real order.
@@ -42,7 +42,7 @@ class Pool:
 
     def __exit__(self, *_):
         for label in self.workers:
-            self._kill(label)
+            self.kill(label)
         self._output.sendto(b"", self._output.getsockname())
         self._reader.join()
         self._output.close()
@@ -62,10 +62,9 @@ class Pool:
     def print_history(self):
         print(*self.all_events, sep="\n")
 
-    def start(self, label, *extra, name=None, ttl=30, mode="strict", stderr=None, **variables):
+    def start(self, label, *extra, name=None, ttl=30, mode="default", stderr=None, **variables):
         command = [*self._program, self.name, name or label, str(ttl * 1000), mode, *extra]
         environment = {**ENVIRONMENT, "QUORATE_SEEDS": self.cluster.seeds, **variables}
-        self._modes[label] = mode
         if mode == "overlap":
             self.may_overlap.add(label)
         with local_socket() as output:
@@ -75,12 +74,6 @@ class Pool:
         return self.workers[label]
 
     def kill(self, label):
-        # A standby can start before the exit is recorded.
-        if self._modes[label] != "strict":
-            self.may_overlap.add(label)
-        self._kill(label)
-
-    def _kill(self, label):
         self.workers[label].kill()
         self.workers[label].wait()
         with local_socket() as output:

@@ -40,7 +40,7 @@ class Clients(contextlib.ExitStack):
         for program in ([self.built("rust-worker")], [sys.executable, HERE / "worker.py"], [self.built("go-worker")]):
             pool = self.enter_context(Pool(self.cluster, behind_wall(self.cluster.directory, *program)))
             pool.put("a")
-            pool.start("one", ttl=10, mode="default", **self.variables | variables)
+            pool.start("one", ttl=10, **self.variables | variables)
             self.pools.append(pool)
         self.check_workers()
 

@@ -24,7 +24,7 @@ def relay(cluster):
 
 
 @pytest.mark.parametrize("reset", [False, True], ids=["silent", "reset"])
-def test_a_strict_worker_stops_before_its_successor_starts(pool, relay, reset):
+def test_a_worker_stops_before_its_successor_starts(pool, relay, reset):
     pool.put("ab")
     pool.start("one", ttl=5, QUORATE_SEEDS=relay.address)
     pool.start("two")
@@ -40,10 +40,10 @@ def test_no_item_runs_twice_if_default_workers_lose_their_balancer_or_are_cut_of
     behind, others = ("one", "two"), {"four": 1, "five": 1}
     with contextlib.closing(Relay(cluster.seeds)) as link:
         for name in behind:
-            pool.start(name, ttl=10, mode="default", QUORATE_SEEDS=relay.address)
-        pool.start("three", ttl=10, mode="default", QUORATE_SEEDS=link.address)
+            pool.start(name, ttl=10, QUORATE_SEEDS=relay.address)
+        pool.start("three", ttl=10, QUORATE_SEEDS=link.address)
         for name in others:
-            pool.start(name, ttl=10, mode="default")
+            pool.start(name, ttl=10)
         wait_for(lambda: len(pool.members()) == 5)
         pool.put("abcde")
         before = pool.settle(one=1, two=1, three=1, **others)

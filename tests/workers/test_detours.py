@@ -48,7 +48,7 @@ def forwarders(cluster):
 
 @pytest.mark.parametrize("program", PROGRAMS + RELEASED_PROGRAMS, indirect=True)
 @pytest.mark.parametrize("fault", ["silence", "mtu"])
-def test_a_strict_worker_keeps_its_items_on_each_path(built, cut_off_program, tmp_path, fault):
+def test_a_worker_keeps_its_items_on_each_path(built, cut_off_program, tmp_path, fault):
     with (
         Cluster(built("quorate"), tmp_path, flags=["--profile=region"], advertised="localhost") as cluster,
         links_to(cluster, "abc") as links,

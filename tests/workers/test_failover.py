@@ -31,7 +31,7 @@ def test_a_failover_interrupts_no_run(pool, cluster, fault):
 def test_sessions_are_renewed_across_repeated_failovers(pool, cluster):
     pool.put("ab")
     pool.start("one", ttl=15)
-    pool.start("two", ttl=15, mode="default")
+    pool.start("two", ttl=15)
     before = pool.settle(one=1, two=1)
     for _ in range(4):
         cluster.wait_until_whole()
@@ -45,8 +45,8 @@ def test_sessions_are_renewed_across_repeated_failovers(pool, cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("paused", "mode", "restart_grace_ms"),
-    [(["one", "two"], "default", None), (["one"], "strict", None), (["one"], "default", 60_000)],
-    ids=["all", "strict", "restart-grace"],
+    [(["one", "two"], "overlap", None), (["one"], "default", None), (["one"], "overlap", 60_000)],
+    ids=["all", "default", "restart-grace"],
 )
 def test_paused_workers_keep_their_items_across_a_handover(pool, cluster, paused, mode, restart_grace_ms):
     pool.put("ab")
@@ -77,7 +77,7 @@ def test_only_workers_that_allow_an_overlap_run_on_while_the_cluster_is_down(poo
     pool.put("abc")
     pool.start("one", ttl=6)
     pool.start("two", ttl=6, mode="overlap")
-    pool.start("three", ttl=6, mode="default")
+    pool.start("three", ttl=6)
     kept = {run for run in pool.settle(one=1, two=1, three=1) if run[0] == "two"}
     for name in cluster.addresses:
         cluster.kill(name)

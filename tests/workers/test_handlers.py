@@ -24,7 +24,7 @@ def test_a_worker_leaves_without_releasing_a_stuck_item(pool):
 def test_a_stuck_handler_ends_its_worker_once_the_item_is_lost(pool):
     pool.put(["hanging"], "stuck")
     pool.may_overlap.add("one")
-    one = pool.start("one", ttl=3, mode="default", stderr=subprocess.PIPE)
+    one = pool.start("one", ttl=3, stderr=subprocess.PIPE)
     old = pool.settle(one=1)
     one.send_signal(signal.SIGSTOP)
     pool.start("two")

@@ -91,7 +91,7 @@ def test_items_leave_a_broken_worker(pool):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mode", "ttl"), [("strict", 3), ("default", 600)])
+@pytest.mark.parametrize(("mode", "ttl"), [("default", 3), ("overlap", 600)])
 def test_a_killed_worker_is_replaced(pool, mode, ttl):
     pool.put("ab")
     pool.start("one", mode=mode, ttl=ttl)
@@ -106,7 +106,7 @@ def test_a_killed_worker_whose_seed_is_a_balancer_is_replaced_before_its_ttl(poo
     """As with a Service of Kubernetes, the worker also reaches the leader at the leader's own address."""
     with contextlib.closing(Relay(cluster.addresses[cluster.leader()])) as service:
         pool.put("ab")
-        pool.start("one", mode="default", ttl=600, QUORATE_SEEDS=service.address)
+        pool.start("one", mode="overlap", ttl=600, QUORATE_SEEDS=service.address)
         pool.start("two")
         pool.settle(one=1, two=1)
         pool.kill("one")
@@ -114,7 +114,7 @@ def test_a_killed_worker_whose_seed_is_a_balancer_is_replaced_before_its_ttl(poo
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mode", ["strict", "default", "overlap"])
+@pytest.mark.parametrize("mode", ["default", "overlap"])
 def test_a_frozen_worker_stops_its_old_runs_and_joins_again(pool, mode):
     pool.put("ab")
     pool.may_overlap.add("one")
@@ -128,14 +128,12 @@ def test_a_frozen_worker_stops_its_old_runs_and_joins_again(pool, mode):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mode", ["strict", "default"])
-def test_a_worker_is_fenced_by_another_of_its_name(pool, mode):
+def test_a_worker_is_fenced_by_another_of_its_name(pool):
     pool.put("a")
-    pool.start("old", name="one", ttl=3, mode=mode)
+    pool.start("old", name="one", ttl=3)
     old = wait_for(pool.running)
-    pool.start("one", ttl=3, mode=mode)
+    pool.start("one", ttl=3)
     wait_for(lambda: not old & pool.running())
-    # A kill excuses an overlap, so this check comes first.
     assert [event.what for event in pool.events[:2]] == ["start", "stop"]
     pool.kill("old")
     pool.settle(one=1)

@@ -32,7 +32,7 @@ def test_a_worker_keeps_its_items_for_the_grace_of_its_pool(pool):
     request = SetPoolPolicyRequest(pool=pool.name, policy=PoolPolicy(restart_grace_ms=6000))
     block_on(lambda: PoolPoliciesStub(pool.cluster.channel).SetPoolPolicy(request))
     pool.put("ab")
-    pool.start("one", mode="default", ttl=600)
+    pool.start("one", mode="overlap", ttl=600)
     pool.start("two")
     pool.settle(one=1, two=1)
     began = time.monotonic()

@@ -83,7 +83,7 @@ def test_workers_keep_their_items_while_the_settings_are_turned_on(pool: Pool, c
     runs: set[tuple[str, str, int]] = set()
     cluster.add_worker_user(pool.name)
     pool.start("one", QUORATE_USER="worker:word")
-    pool.start("two", mode="default", QUORATE_USER="worker:word")
+    pool.start("two", QUORATE_USER="worker:word")
     launcher.wait_for("both workers", lambda: len(pool.members()) == 2)
     check_workers()
     kill_leader()

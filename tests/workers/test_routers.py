@@ -46,13 +46,13 @@ def assert_follows_a_put(pool, owner, key):
 def test_a_router_follows_an_item(pool, program):
     with router(pool, program) as owner:
         assert owner("a") == owner("a" * 300) == "missing"
-        pool.start("one", mode="default")
+        pool.start("one", mode="overlap")
         assert_follows_a_put(pool, owner, "a")
         # The first successor has the same name, and so inherits the assignment.
         for dead, label, name in [("one", "again", "one"), ("again", "two", "two")]:
             before = owner("a")
             pool.kill(dead)
-            pool.start(label, name=name, mode="default")
+            pool.start(label, name=name, mode="overlap")
             wait_for(lambda before=before: owner("a") != before)
             assert owner("a") == f"{name} {pool.items()['a'].token}"
         pool.call("DeletePoolItem", key="a")
@@ -61,7 +61,7 @@ def test_a_router_follows_an_item(pool, program):
 
 @pytest.mark.slow
 def test_a_router_outlasts_frozen_replicas_and_a_stopped_cluster(pool, cluster, program):
-    pool.start("one", mode="default")
+    pool.start("one")
     with router(pool, program) as owner:
         assert_follows_a_put(pool, owner, "first")
         for name, process in cluster.processes.items():

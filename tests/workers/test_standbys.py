@@ -31,7 +31,7 @@ def relay(cluster):
         yield relay
 
 
-def start(pool, *names, mode="default", ttl=TTL, **variables):
+def start(pool, *names, mode="overlap", ttl=TTL, **variables):
     for name in names:
         pool.start(name, "prepares", mode=mode, ttl=ttl, **variables)
     wait_for(lambda: set(names) <= set(pool.members()))
@@ -90,7 +90,7 @@ def test_the_standbys_of_a_killed_owner_are_promoted_and_replaced(pool):
 
 @pytest.mark.slow
 def test_a_live_owner_stops_what_it_has_lost_and_keeps_its_session(pool, relay):
-    start(pool, "one", mode="overlap", QUORATE_SEEDS=relay.address)
+    start(pool, "one", QUORATE_SEEDS=relay.address)
     start(pool, "two", "three")
     runs, copies = fill(pool)
     since = len(pool.all_events)
@@ -105,10 +105,9 @@ def test_a_live_owner_stops_what_it_has_lost_and_keeps_its_session(pool, relay):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("reset", [False, True], ids=["silent", "reset"])
-@pytest.mark.parametrize("mode", ["strict", "default"])
-def test_an_owner_stops_before_its_standby_starts(pool, relay, mode, reset):
-    start(pool, "one", mode=mode, ttl=5, QUORATE_SEEDS=relay.address)
-    start(pool, "two", "three", mode=mode)
+def test_by_default_an_owner_stops_before_its_standby_starts(pool, relay, reset):
+    start(pool, "one", mode="default", ttl=5, QUORATE_SEEDS=relay.address)
+    start(pool, "two", "three", mode="default")
     runs, copies = fill(pool)
     since = len(pool.all_events)
     relay.cut(reset)
@@ -146,7 +145,7 @@ def test_a_mass_disconnect_interrupts_nothing(pool, relay, outage):
             relay.cut(reset=True)
         relay.heal()
 
-    start(pool, *NAMES, mode="overlap", QUORATE_SEEDS=relay.address)
+    start(pool, *NAMES, QUORATE_SEEDS=relay.address)
     assert_undisturbed(pool, fault)
 
 
@@ -164,7 +163,7 @@ def test_a_kill_of_the_leader_interrupts_nothing(pool, cluster):
 
 @pytest.mark.slow
 def test_a_frozen_standby_is_not_promoted(pool, relay):
-    start(pool, "one", mode="overlap", QUORATE_SEEDS=relay.address)
+    start(pool, "one", QUORATE_SEEDS=relay.address)
     pool.put("a")
     pool.settle(one=1)
     start(pool, "two")
@@ -208,13 +207,13 @@ def test_copies_follow_the_policy_the_payload_and_a_delete(pool):
 
 @pytest.mark.slow
 def test_a_rolling_restart_stops_an_owner_only_for_a_prepared_successor(pool):
-    start(pool, *NAMES, mode="strict")
+    start(pool, *NAMES, mode="default")
     fill(pool)
     since = len(pool.all_events)
     for name in NAMES:
         pool.workers[name].terminate()
         assert pool.workers[name].wait(WAIT_SECONDS) == 0
-        start(pool, name, mode="strict")
+        start(pool, name, mode="default")
     settle(pool, one=2, two=2, three=2)
     prepared_at, stopped_at = {}, {}
     for at, (worker, what, key, *_) in enumerate(pool.all_events):

@@ -38,16 +38,12 @@ async def test_a_waiting_call_is_ahead_of_the_stagger_and_the_hurry_then_ends(fa
     await until(lambda: fake.hurried_watches == 0)
 
 
-@pytest.mark.parametrize("options", [{"strict": True, "ttl": 600}, {"ttl": 2}])
-def test_an_urgent_worker_is_ahead_of_the_stagger(options):
-    @with_channel()
-    async def run(fake, channel):
-        fake.staggers_forever = True
-        async with joined(fake, channel, **options):
-            fake.elect(2, 2)
-            await fake.at(2)
-
-    run()
+@with_channel()
+async def test_an_urgent_worker_is_ahead_of_the_stagger(fake, channel):
+    fake.staggers_forever = True
+    async with joined(fake, channel, ttl=2):
+        fake.elect(2, 2)
+        await fake.at(2)
 
 
 @with_channel()

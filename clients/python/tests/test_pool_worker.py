@@ -64,7 +64,7 @@ class Handler:
 
 @with_channel()
 async def test_a_stuck_handler_is_shown_and_is_reported_only_when_it_ends(fake, channel):
-    worker, handler = PoolWorker(channel, "p", "w", strict=True, ttl=600, stop_timeout=0.01), Handler()
+    worker, handler = PoolWorker(channel, "p", "w", ttl=600, stop_timeout=0.01), Handler()
     assert worker.state == WorkerState()
     running = asyncio.create_task(worker.run(handler))
     leader = await Leader().accept(fake)
@@ -141,11 +141,6 @@ async def test_a_cancellation_that_a_child_task_drops_ends_the_worker_once_the_i
         assert raised.value.keys == ("a",)
     finally:
         is_over.set()
-
-
-def test_a_strict_worker_cannot_allow_an_overlap():
-    with pytest.raises(ValueError, match="overlap"):
-        PoolWorker(None, "p", "w", strict=True, allow_overlap=True)
 
 
 def test_without_a_stop_timeout_a_worker_that_leaves_logs_and_awaits_a_stuck_handler(caplog):

@@ -159,8 +159,8 @@ impl TableRow for WorkerRow {
     const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
         (left("WORKER"), |row| row.name.clone()),
         (left("STATE"), |row| row.state().to_owned()),
-        (left("STRICT"), |row| {
-            if row.strict { "yes" } else { "no" }.to_owned()
+        (left("OVERLAP"), |row| {
+            if row.strict { "no" } else { "allowed" }.to_owned()
         }),
         (right("ITEMS"), |row| row.items.to_string()),
         (right("WEIGHT"), |row| row.weight.to_string()),

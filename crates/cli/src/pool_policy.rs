@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
     /// A worker with this many items gets no more
     #[arg(long, value_name = "N")]
     max_items_per_worker: Option<u64>,
-    /// How long a worker keeps its items after its connection has closed, within its TTL
+    /// How long a worker that allows an overlap keeps its items after its connection has closed, within its TTL
     #[arg(long, value_name = "MS", value_parser = |text: &str| millis(text, 0..=SESSION_TTL_MS_MAX))]
     restart_grace_ms: Option<u64>,
     /// Prepared copies of each item on other workers: 0 to 2

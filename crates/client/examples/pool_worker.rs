@@ -1,6 +1,6 @@
 //! A pool worker that prints when each item starts and stops. The payload selects how the item behaves.
 //!
-//! Usage: `pool_worker POOL NAME TTL_MS strict|default|overlap [broken|stop-timeout|prepares]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
+//! Usage: `pool_worker POOL NAME TTL_MS default|overlap [broken|stop-timeout|prepares]`. It connects as `QUORATE_SEEDS`, `QUORATE_TLS_*` and
 //! `QUORATE_USER` say. SIGTERM drains it, and SIGINT closes it. With `NAME,NAME,...` it runs several workers, each with its own client.
 
 use std::env;
@@ -91,8 +91,7 @@ async fn run() -> Result<(), HandlerError> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [pool, names, ttl_ms, mode, rest @ ..] = &arguments[..] else {
         return Err(
-            "usage: pool_worker POOL NAME TTL_MS strict|default|overlap [broken|stop-timeout|prepares]"
-                .into(),
+            "usage: pool_worker POOL NAME TTL_MS default|overlap [broken|stop-timeout|prepares]".into(),
         );
     };
     let ttl = Duration::from_millis(ttl_ms.parse()?);
@@ -110,9 +109,7 @@ async fn work(
     let is_broken = rest == ["broken"];
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut builder = Worker::pool(&Client::from_env()?, pool, name).ttl(ttl);
-    if mode == "strict" {
-        builder = builder.strict();
-    } else if mode == "overlap" {
+    if mode == "overlap" {
         builder = builder.allow_overlap();
     }
     if rest == ["stop-timeout"] {

@@ -140,7 +140,7 @@ pub const SETTINGS: &[Setting] = &[
         "On Linux, share the memory with a second process, so that peers notice a crash sooner. \
          Off by default, because `pidof` and `ps` then count both processes"),
     setting("session-grace-ms", "MS", Some("1000"),
-        "How long a worker has to resume its session after its process disconnects; at most 1h"),
+        "How long a worker that allows an overlap has to resume its session after its process disconnects; at most 1h"),
     setting("auto-compaction-mode", "MODE", Some("periodic"),
         "How etcd key history is compacted automatically: `periodic` (by age) or `revision` (by \
          count)"),

@@ -71,7 +71,13 @@ impl Worker {
         self.capacity.get(DEADLINE_CAPACITY) == Some(&1)
     }
 
-    /// Whether the worker asks for the strict mode.
+    /// Whether the worker's work may move early after an apparent crash. Any other worker stops at its deadline, and is
+    /// waited for, because a closed connection does not prove a crash.
+    pub fn allows_overlap(&self) -> bool {
+        !self.is_strict() && !self.keeps_deadline()
+    }
+
+    /// Whether the worker keeps its deadline, and inherits no work from a former session of its name.
     pub fn is_strict(&self) -> bool {
         self.capacity.get(STRICT_CAPACITY) == Some(&1)
     }

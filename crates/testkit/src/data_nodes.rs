@@ -189,6 +189,7 @@ async fn run_node(
         };
         let started = Worker::builder(&client, v1::WorkerKind::DataNode, &name, format!("{name}:1"))
             .ttl(SESSION_TTL)
+            .allow_overlap()
             .on_assign(move |assignment, fence| {
                 let work = assignment.work.unwrap_or_default();
                 let holder = (fence.session_id, fence.epoch.0);

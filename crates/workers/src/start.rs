@@ -76,6 +76,8 @@ pub async fn start(
         name.to_string(),
         format!("{name}.simulated:19530"),
     )
+    // The cluster rejects the reports of a replaced session, and nothing else is written.
+    .allow_overlap()
     .zone(format!("zone-{}", (name.number + 2) % 3 + 1))
     .capacity("memory_mb", simulation.memory_bytes >> 20)
     .on_assign(move |assignment, fence| {

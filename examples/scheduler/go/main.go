@@ -38,7 +38,7 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	worker := quorate.Worker{Pool: "shards", Name: os.Args[1], Strict: true, DrainTimeout: 20 * time.Second, StopTimeout: 3 * time.Second}
+	worker := quorate.Worker{Pool: "shards", Name: os.Args[1], DrainTimeout: 20 * time.Second, StopTimeout: 3 * time.Second}
 	if err := worker.Run(ctx, conn, runShard); err != nil {
 		log.Fatal(err)
 	}

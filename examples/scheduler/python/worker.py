@@ -16,7 +16,7 @@ async def main() -> None:
             await asyncio.sleep(0.5)
     async with LeaderChannel.from_env(request_ids=True) as channel:
         scheduler = SchedulerStub(channel)
-        worker = PoolWorker(channel, "shards", sys.argv[1], strict=True, stop_timeout=3)
+        worker = PoolWorker(channel, "shards", sys.argv[1], stop_timeout=3)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.drain, 20)
         await worker.run(run_shard)
 asyncio.run(main())

@@ -17,7 +17,7 @@ pub async fn run(client: Client, name: &str) -> Result<(), HandlerError> {
     let scheduler = SchedulerClient::new(client.leader_channel().with_request_ids());
     let handler = move |shard| run_shard(scheduler.clone(), shard);
     let worker = Worker::pool(&client, POOL, name).stop_timeout(Duration::from_secs(3));
-    Ok(worker.strict().run_until(shutdown, handler).await?)
+    Ok(worker.run_until(shutdown, handler).await?)
 }
 
 /// Is cancelled when the shard moves to another worker.

@@ -1,4 +1,4 @@
-//! A strict pool and a plain one. Items change, are deleted and return. Workers fail items, are drained, closed and
+//! A pool of the default mode, and one that allows an overlap. Items change, are deleted and return. Workers fail items, are drained, closed and
 //! killed, and are started a second time under their name. Each handler reports its token.
 
 use std::future::pending;
@@ -13,8 +13,8 @@ use super::{CALL_TIMEOUT, ClientContext, error_line, now, random_ms};
 use crate::oracle::Oracle;
 use crate::phases;
 
-const STRICT: &str = "strict";
-pub(super) const POOLS: [&str; 2] = [STRICT, "plain"];
+const EXCLUSIVE: &str = "exclusive";
+pub(super) const POOLS: [&str; 2] = [EXCLUSIVE, "plain"];
 pub(super) const ITEMS: u64 = 4;
 const TTL: Duration = Duration::from_secs(2);
 const FAIL_ONE_IN: u64 = 20;
@@ -98,7 +98,11 @@ async fn start(
     oracle: &Oracle,
 ) -> Result<PoolWorker, Error> {
     let worker = Worker::pool(client, pool, format!("worker{number}")).ttl(TTL);
-    let worker = if pool == STRICT { worker.strict() } else { worker };
+    let worker = if pool == EXCLUSIVE {
+        worker
+    } else {
+        worker.allow_overlap()
+    };
     let oracle = oracle.clone();
     worker.start(move |item| work(pool, item, oracle.clone())).await
 }
@@ -113,7 +117,7 @@ impl Drop for Running<'_> {
 
 async fn work(pool: &'static str, item: Item, oracle: Oracle) -> Result<(), HandlerError> {
     let id = format!("{pool}/{}", item.key);
-    oracle.check(oracle.invariants(|checks| checks.owners.start(&id, item.token, pool == STRICT)));
+    oracle.check(oracle.invariants(|checks| checks.owners.start(&id, item.token, pool == EXCLUSIVE)));
     let _running = Running(&oracle, &id, item.token);
     item.loading();
     sleep(random_ms(1, 60)).await;

@@ -45,7 +45,7 @@ func work(conn *quorate.Conn, name string) {
 	ttl, err := time.ParseDuration(os.Args[3] + "ms")
 	check(err)
 	worker := quorate.Worker{Pool: os.Args[1], Name: name, TTL: ttl, Zone: os.Getenv("ZONE")}
-	worker.Strict, worker.AllowOverlap = os.Args[4] == "strict", os.Args[4] == "overlap"
+	worker.AllowOverlap = os.Args[4] == "overlap"
 	if os.Getenv("LEAVES_AT_ONCE") == "" {
 		worker.DrainTimeout = 30 * time.Second
 	}

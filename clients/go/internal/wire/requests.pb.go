@@ -168,7 +168,6 @@ type OpenPoolSession struct {
 	Pool          string                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	TtlMs         uint64                 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	Strict        bool                   `protobuf:"varint,4,opt,name=strict,proto3" json:"strict,omitempty"`
 	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	Capacity      uint64                 `protobuf:"varint,6,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	SessionId     uint64                 `protobuf:"varint,7,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
@@ -226,13 +225,6 @@ func (x *OpenPoolSession) GetTtlMs() uint64 {
 		return x.TtlMs
 	}
 	return 0
-}
-
-func (x *OpenPoolSession) GetStrict() bool {
-	if x != nil {
-		return x.Strict
-	}
-	return false
 }
 
 func (x *OpenPoolSession) GetAddress() string {
@@ -455,12 +447,11 @@ const file_quorate_goclient_requests_proto_rawDesc = "" +
 	"\x06report\x18\x03 \x01(\v2\x1b.quorate.goclient.RunReportR\x06report\x12-\n" +
 	"\x05drain\x18\x04 \x01(\v2\x17.quorate.goclient.EmptyR\x05drain\x12-\n" +
 	"\x05close\x18\x05 \x01(\v2\x17.quorate.goclient.EmptyR\x05close\x12@\n" +
-	"\fitem_reports\x18\x06 \x01(\v2\x1d.quorate.goclient.ItemReportsR\vitemReports\"\xd3\x01\n" +
+	"\fitem_reports\x18\x06 \x01(\v2\x1d.quorate.goclient.ItemReportsR\vitemReports\"\xbb\x01\n" +
 	"\x0fOpenPoolSession\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x15\n" +
-	"\x06ttl_ms\x18\x03 \x01(\x04R\x05ttlMs\x12\x16\n" +
-	"\x06strict\x18\x04 \x01(\bR\x06strict\x12\x18\n" +
+	"\x06ttl_ms\x18\x03 \x01(\x04R\x05ttlMs\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bcapacity\x18\x06 \x01(\x04R\bcapacity\x12\x1d\n" +
 	"\n" +

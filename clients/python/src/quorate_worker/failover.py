@@ -12,11 +12,10 @@ HEAD_START_SECONDS = 0.05
 
 
 class Failover:
-    def __init__(self, ttl: float, is_strict: bool = False) -> None:
+    def __init__(self, ttl: float) -> None:
         # Whether the session has no time to wait until the replicas have notified all their clients of a new leader.
-        self.is_urgent = is_strict or ttl / timers.KEEPALIVE_DIVISOR < timers.SILENCE
-        # A pause would use up a strict worker's deadline.
-        self._window_max = 0 if is_strict else ttl / timers.RESUME_MAX_DIVISOR
+        self.is_urgent = ttl / timers.KEEPALIVE_DIVISOR < timers.SILENCE
+        self._window_max = ttl / timers.RESUME_MAX_DIVISOR
         self._window = self._stream_ended_at = 0.0
         self._leader_id = 0
 

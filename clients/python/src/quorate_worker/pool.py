@@ -37,10 +37,9 @@ class WorkerState:
 class PoolWorker:
     """`name` is unique in the pool: a worker fences its predecessor of the same name.
 
-    The worker cancels all handlers after two thirds of `ttl` seconds without a renewal, and so before its items can move.
-    With `allow_overlap` they run on, as in an outage of the cluster. An item can then run on two workers for any length
-    of time, so check its token at each write. The items of a `strict` worker wait for the whole TTL, also if its closed
-    connections suggest a crash.
+    The worker cancels all handlers after two thirds of `ttl` seconds without a renewal, and the items of a lost worker move
+    only after the whole TTL. With `allow_overlap` the handlers run on, as in an outage of the cluster, and the items move soon
+    after a crash. An item can then run on two workers for any length of time, so check its token at each write.
 
     `capacity` is this worker's share of the weight, relative to other workers. `address` is listed with its items.
     `zone` is its failure domain, in at most 63 visible ASCII characters. Standbys avoid their owner's zone.
@@ -57,7 +56,6 @@ class PoolWorker:
         pool: str,
         name: str,
         *,
-        strict: bool = False,
         allow_overlap: bool = False,
         ttl: float = 10,
         capacity: int = 1,
@@ -70,13 +68,11 @@ class PoolWorker:
             raise ValueError(f"the TTL must be between 1 and 86400 seconds, not {ttl}")
         if stop_timeout is not None and not stop_timeout > 0:
             raise ValueError(f"the stop timeout must be positive or None, not {stop_timeout}")
-        if strict and allow_overlap:
-            raise ValueError("a strict worker cannot allow an overlap")
         self._allow_overlap, self._exit_if_stuck = allow_overlap, exit_if_stuck
         self._channel, self._stop_timeout, self._zone = channel, stop_timeout, zone
         self._session: PoolSession | None = None
         self._opening = OpenPoolSession(
-            pool=pool, name=name, ttl_ms=round(ttl * 1000), strict=strict, capacity=capacity, address=address
+            pool=pool, name=name, ttl_ms=round(ttl * 1000), capacity=capacity, address=address
         )
         self._drain_within: asyncio.Future[float] = asyncio.Future()
 

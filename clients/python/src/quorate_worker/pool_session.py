@@ -131,7 +131,7 @@ class PoolSession:
         self._outbox: Outbox | None = None
         # `drain` and `close`, which every later stream repeats.
         self._leaving: list[JoinPoolRequest] = []
-        self._failover = Failover(self._ttl, opening.strict)
+        self._failover = Failover(self._ttl)
         # The silent streams since the last timely `kept_alive`.
         self._replacements = 0
         self._last_rejection: str | None = None

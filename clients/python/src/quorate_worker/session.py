@@ -1,6 +1,7 @@
 """Keeps a worker's session open across broken streams and leader changes. See session.proto."""
 
 import asyncio
+import copy
 import contextlib
 import logging
 import random
@@ -38,7 +39,8 @@ class Session:
     """Runs `handlers[kind]` for each assignment. Without handlers, the session only announces the worker.
 
     A data node cancels its handlers after two thirds of the TTL without a renewal, and starts them again if the session
-    has survived. With `allow_overlap`, they run through an outage of Quorate, and so beside a successor.
+    has survived. Its channels move only after the whole TTL. With `allow_overlap`, they move soon after a crash, and the
+    handlers run through an outage of Quorate, and so beside a successor.
     """
 
     def __init__(
@@ -57,6 +59,9 @@ class Session:
         self._failover = Failover(ttl)
         self._draining = False
         self._keeps_deadline = worker.kind == WORKER_KIND_DATA_NODE and not allow_overlap
+        if self._keeps_deadline:
+            self._worker = copy.deepcopy(worker)
+            self._worker.capacity["quorate.strict"] = 1
         self._deadline: asyncio.TimerHandle | None = None
         # Set from the deadline until another stream is open, which lists the assignments again.
         self._is_overdue = False

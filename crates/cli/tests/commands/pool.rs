@@ -134,7 +134,6 @@ async fn items_are_balanced_drained_and_repaired() {
     let before = wait_for_owners(&client, "p", &["a"; 3]).await;
     let b = Worker::pool(&client, "p", "b")
         .ttl(HOUR)
-        .strict()
         .capacity(2)
         .start(serve)
         .await
@@ -173,15 +172,19 @@ async fn items_are_balanced_drained_and_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_strict() {
+async fn a_worker_that_dies_with_the_leader_is_replaced_early_only_if_it_allows_an_overlap() {
     let cluster = TestCluster::start(3).await;
     let client = cluster.local.client().unwrap();
     let dying_client = cluster.local.client().unwrap();
     let (mut dying, mut surviving) = (Vec::new(), Vec::new());
-    for pool in ["alone", "strict", "plain"] {
+    for pool in ["alone", "default", "overlap"] {
         client.pool(pool).put("k", "", 1).await.unwrap();
         let worker = Worker::pool(&dying_client, pool, "dying").ttl(HOUR);
-        let worker = if pool == "strict" { worker.strict() } else { worker };
+        let worker = if pool == "default" {
+            worker
+        } else {
+            worker.allow_overlap()
+        };
         dying.push(worker.start(serve).await.unwrap());
         wait_for_owners(&client, pool, &["dying"]).await;
         if pool != "alone" {
@@ -204,21 +207,20 @@ async fn a_worker_that_dies_with_the_leader_is_replaced_early_unless_it_is_stric
         .unwrap()
         .kill()
         .unwrap();
-    wait_for_owners(&client, "plain", &["other"]).await;
+    wait_for_owners(&client, "overlap", &["other"]).await;
     WAIT.until("the lone worker's session ends", async || {
         client.pool("alone").list().await.unwrap()[0].owner.is_empty()
     })
     .await;
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(client.pool("strict").list().await.unwrap()[0].owner, "dying");
+    assert_eq!(client.pool("default").list().await.unwrap()[0].owner, "dying");
 }
 
 /// Sends the token when it takes a channel, and `None` when it gives the channel up.
-async fn strict_data_node(client: &Client, ttl: Duration, events: &UnboundedSender<Option<u64>>) -> Worker {
+async fn data_node(client: &Client, ttl: Duration, events: &UnboundedSender<Option<u64>>) -> Worker {
     let (own, taken, revoked) = (client.clone(), events.clone(), events.clone());
     let worker = Worker::builder(client, v1::WorkerKind::DataNode, "d", "d:1")
         .ttl(ttl)
-        .strict()
         .on_assign(move |work, fence| {
             let (client, taken) = (own.clone(), taken.clone());
             async move { Ok::<(), HandlerError>(taken.send(fence.token(&client, &work).await?)?) }
@@ -231,13 +233,13 @@ async fn strict_data_node(client: &Client, ttl: Duration, events: &UnboundedSend
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_strict_data_node_pauses_without_a_leader_and_its_successor_waits_for_the_ttl() {
+async fn a_data_node_pauses_without_a_leader_and_its_successor_waits_for_the_ttl() {
     let ttl = Duration::from_secs(4);
     let cluster = TestCluster::start(1).await;
     let client = cluster.local.client().unwrap();
     cluster.create_collection("books", &[]);
     let (sender, mut events) = unbounded_channel();
-    let old = strict_data_node(&client, ttl, &sender).await;
+    let old = data_node(&client, ttl, &sender).await;
     let token = next(&mut events).await.unwrap();
 
     let replica = &cluster.local.processes()[0];
@@ -247,7 +249,7 @@ async fn a_strict_data_node_pauses_without_a_leader_and_its_successor_waits_for_
     replica.start().unwrap();
     assert_eq!(next(&mut events).await, Some(token));
 
-    let new = strict_data_node(&client, ttl, &sender).await;
+    let new = data_node(&client, ttl, &sender).await;
     assert_eq!(next(&mut events).await, None);
     assert!(next(&mut events).await > Some(token));
     assert!(Instant::now() >= old.session().confirmed_until());

@@ -43,7 +43,7 @@ pub(crate) enum ActionResult {
 pub(crate) struct AssignmentTracker {
     revision: u64,
     draining: bool,
-    /// A strict worker serves nothing while its session may be about to expire, or is being closed.
+    /// A worker that keeps a deadline serves nothing while its session may be about to expire, or is being closed.
     is_suspended: bool,
     is_closing: bool,
     entries: BTreeMap<WorkKey, Entry>,

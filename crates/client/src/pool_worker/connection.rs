@@ -33,7 +33,6 @@ pub(super) enum Event {
 
 pub(super) struct Connection {
     ttl: Duration,
-    is_strict: bool,
     events: UnboundedSender<Event>,
     monitor: PoolWorkerMonitor,
     timer: SilenceTimer,
@@ -49,7 +48,6 @@ impl Connection {
         let ttl = Duration::from_millis(open.ttl_ms);
         Self {
             ttl,
-            is_strict: open.strict,
             events,
             monitor,
             timer: SilenceTimer::new(ttl),
@@ -81,7 +79,7 @@ impl Connection {
     ) -> Result<Infallible, SessionEnd> {
         let mut router = Router::new(topology, Target::Leader)
             .with_longer_pause()
-            .urgent(is_urgent(self.ttl, self.is_strict));
+            .urgent(is_urgent(self.ttl));
         let mut next = opener.open(topology, &mut router, None, Duration::ZERO).await?;
         let monitor = self.monitor.clone();
         loop {
@@ -134,7 +132,7 @@ impl Connection {
     }
 
     fn hurry_if_urgent(&self, topology: &Topology) {
-        if is_urgent(self.ttl, self.is_strict) {
+        if is_urgent(self.ttl) {
             topology.hurry();
         }
     }

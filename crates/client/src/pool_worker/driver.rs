@@ -52,12 +52,6 @@ pub(super) struct Driver {
 impl Driver {
     /// Returns the number of items that were not handed over.
     pub(super) async fn run(mut self) -> Result<usize, Error> {
-        if self.open.strict && !self.keeps_deadline() {
-            return Err(Error::Invalid {
-                field: "allow_overlap".to_owned(),
-                message: "a strict worker cannot allow an overlap".to_owned(),
-            });
-        }
         loop {
             let ended = self.run_session().await;
             let cancelled = self.cancelled.unwrap_or(self.runs.tasks().running());

@@ -95,19 +95,14 @@ pub struct PoolWorkerBuilder {
 }
 
 impl PoolWorkerBuilder {
-    /// Lets the handlers run on while the session is not renewed, as in an outage of the cluster. An item can then run on
-    /// two workers for any length of time, so check its [token](Item::token) at each write.
+    /// Lets the handlers run on while the session is not renewed, as in an outage of the cluster, and lets the items move
+    /// soon after a crash. An item can then run on two workers for any length of time, so check its
+    /// [token](Item::token) at each write.
     ///
-    /// By default the worker cancels its handlers after two thirds of the TTL without a renewal, before its items can move.
+    /// By default the worker cancels its handlers after two thirds of the TTL without a renewal, and the items of a lost
+    /// worker move only after the whole TTL.
     pub fn allow_overlap(mut self) -> Self {
         self.metadata.remove(DEADLINE_HEADER);
-        self
-    }
-
-    /// Makes the items of a lost worker wait for the whole TTL, also if its closed connections suggest a crash. The
-    /// worker fails with [`Error::Invalid`] if it also [allows an overlap](Self::allow_overlap).
-    pub fn strict(mut self) -> Self {
-        self.open.strict = true;
         self
     }
 

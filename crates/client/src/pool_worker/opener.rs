@@ -62,7 +62,7 @@ impl Opener {
     ) -> Result<PoolStream, SessionEnd> {
         let ttl = Duration::from_millis(self.open.ttl_ms);
         let (mut leader_version, mut failures) = (last.map(|last| last.leader_version), 0_u32);
-        let mut failover = Failover::start(resume_within, ttl, self.open.strict);
+        let mut failover = Failover::start(resume_within, ttl);
         while let Some(route) = router.next_route().await {
             let is_new_version = leader_version.replace(route.leader_version) != Some(route.leader_version);
             if is_new_version {

@@ -10,8 +10,8 @@ use crate::timers::{PROBE_AFTER, SILENCE, keepalive, resume_max};
 use crate::topology::Topology;
 
 /// Whether a session has no time to wait until the replicas have notified all their clients of a new leader.
-pub(crate) fn is_urgent(ttl: Duration, is_strict: bool) -> bool {
-    is_strict || keepalive(ttl) < SILENCE
+pub(crate) fn is_urgent(ttl: Duration) -> bool {
+    keepalive(ttl) < SILENCE
 }
 
 /// Lasts from the end of a session's stream until the next one is open.
@@ -23,14 +23,10 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    pub(crate) fn start(resume_within: Duration, ttl: Duration, is_strict: bool) -> Self {
+    pub(crate) fn start(resume_within: Duration, ttl: Duration) -> Self {
         Self {
-            // A pause would use up a strict worker's deadline.
-            window: match is_strict {
-                true => Duration::ZERO,
-                false => resume_within.min(resume_max(ttl)),
-            },
-            is_urgent: is_urgent(ttl, is_strict),
+            window: resume_within.min(resume_max(ttl)),
+            is_urgent: is_urgent(ttl),
             waiting_since: Some(Instant::now()),
         }
     }

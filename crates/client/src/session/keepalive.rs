@@ -56,7 +56,7 @@ impl KeepaliveTask {
     pub(super) async fn run(mut self, mut stream: Box<SessionStream>) {
         let mut router = Router::new(&self.core.topology, Target::Leader)
             .with_longer_pause()
-            .urgent(is_urgent(self.ttl, false));
+            .urgent(is_urgent(self.ttl));
         let end = loop {
             // The old stream stays until there is a new one, because it may still work.
             match Box::pin(self.serve_and_replace(&mut router, &mut stream)).await {
@@ -208,7 +208,7 @@ impl KeepaliveTask {
     }
 
     fn hurry_if_urgent(&self) {
-        if is_urgent(self.ttl, false) {
+        if is_urgent(self.ttl) {
             self.core.topology.hurry();
         }
     }

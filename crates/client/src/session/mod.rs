@@ -54,7 +54,7 @@ pub struct OpenSession {
 /// An open worker session. The client keeps it alive and resumes it after a leader change.
 ///
 /// Dropping it without [`Session::close`] looks like a crash, so the cluster ends the session after a short grace period.
-/// A strict worker's session, or one without a stream to the leader, lasts for up to its TTL.
+/// The session of a worker that keeps a deadline, or one without a stream to the leader, lasts for up to its TTL.
 ///
 /// # What a worker may do in each state
 ///

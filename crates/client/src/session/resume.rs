@@ -41,7 +41,7 @@ pub(super) async fn resume(
 ) -> Result<Box<SessionStream>, SessionEnd> {
     let (session, ttl) = (open.session_id, Duration::from_millis(open.ttl_ms));
     let (mut leader_version, mut failures) = (0, 0_u32);
-    let mut failover = Failover::start(window, ttl, false);
+    let mut failover = Failover::start(window, ttl);
     while let Some(route) = router.next_route().await {
         if route.leader_version != leader_version {
             (leader_version, failures) = (route.leader_version, 0);

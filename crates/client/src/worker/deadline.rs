@@ -1,4 +1,4 @@
-//! The deadline by which a data node or a strict worker gives up its assignments: rule 14 of assignment.proto.
+//! The deadline by which a data node gives up its assignments: rule 14 of assignment.proto.
 
 use std::future::pending;
 use std::time::Duration;

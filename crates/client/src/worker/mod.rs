@@ -7,13 +7,12 @@ mod runner;
 mod state;
 
 use std::fmt;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate_api::v1;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::assignments::{AssignmentTracker, Shard, SharedAssignments, work_key};
@@ -31,7 +30,7 @@ pub use state::WorkerState;
 /// The default session TTL. It applies unless the cluster sees the worker's process close its connections.
 pub(crate) const TTL_DEFAULT: Duration = Duration::from_secs(10);
 const CONCURRENCY_DEFAULT: usize = 16;
-/// The key in a worker's capacity that selects the strict mode.
+/// The key in a worker's capacity with which it promises to keep its deadline.
 const STRICT_CAPACITY: &str = "quorate.strict";
 
 /// A worker that receives assignments from the cluster.
@@ -46,7 +45,7 @@ const STRICT_CAPACITY: &str = "quorate.strict";
 /// A handler that can take longer than a few seconds should report its [`Progress`].
 ///
 /// Dropping it without [`Worker::drain`] or [`Worker::close`] stops its handlers and looks like a crash to
-/// the cluster. A data node first releases its channels, unless it allows an overlap.
+/// the cluster. A data node then releases its channels while its TTL runs out, unless it allows an overlap.
 ///
 /// # Examples
 ///
@@ -100,23 +99,11 @@ const STRICT_CAPACITY: &str = "quorate.strict";
 /// ```
 #[derive(Debug)]
 pub struct Worker {
-    /// `None` only while the worker is closed or dropped.
-    session: Option<Session>,
+    session: Session,
     assignments: Arc<SharedAssignments>,
     states: watch::Receiver<WorkerState>,
     /// For a worker with a deadline: how long its end waits for the releases.
     release_timeout: Option<Duration>,
-    /// Takes the session of a dropped worker, and keeps it until the assignments are released.
-    /// The channel is used only by `drop`, so the worker stays `UnwindSafe`.
-    keeper: Option<AssertUnwindSafe<oneshot::Sender<Session>>>,
-}
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        if let (Some(AssertUnwindSafe(keeper)), Some(session)) = (self.keeper.take(), self.session.take()) {
-            let _ = keeper.send(session);
-        }
-    }
 }
 
 /// Releases all assignments, unless the session ends first.
@@ -175,7 +162,7 @@ impl Worker {
     /// Returns the worker's session.
     #[must_use]
     pub fn session(&self) -> &Session {
-        self.session.as_ref().expect("a live worker has a session")
+        &self.session
     }
 
     /// Returns the assignments that the worker holds, including the index tasks in progress.
@@ -208,17 +195,13 @@ impl Worker {
         Ok(remaining)
     }
 
-    /// Ends the session immediately and drops running handlers. The cluster reassigns the work. A strict
-    /// worker first releases its assignments, and so does a data node that allows no overlap.
-    pub async fn close(mut self) -> Result<(), Error> {
-        let released = match self.release_timeout {
-            Some(limit) => release_all(&self.assignments, self.state(), limit).await,
-            None => Ok(()),
-        };
-        match (released, self.session.take()) {
-            (Ok(()), Some(session)) => session.close().await,
-            (released, _) => released,
+    /// Ends the session immediately and drops running handlers. The cluster reassigns the work. A data node
+    /// first releases its assignments, unless it allows an overlap.
+    pub async fn close(self) -> Result<(), Error> {
+        if let Some(limit) = self.release_timeout {
+            release_all(&self.assignments, self.state(), limit).await?;
         }
+        self.session.close().await
     }
 }
 
@@ -270,23 +253,16 @@ impl WorkerBuilder {
         self
     }
 
-    /// Lets a data node keep its channels through an outage of Quorate, and so beside a successor while it is cut off.
+    /// Lets a data node keep its channels through an outage of Quorate, and lets them move soon after a crash. It can then
+    /// run beside a successor while it is cut off.
     ///
-    /// By default, it calls `on_revoke` for each after two thirds of the TTL without a renewal, and takes them again if the
-    /// session has survived. It also calls it when it is closed or dropped. This has no effect on a strict worker.
+    /// By default, the channels of a lost data node move only after the whole TTL. After two thirds of it without a renewal,
+    /// the node calls `on_revoke` for all channels at once, and each call must return within the last third. It takes them
+    /// again if the session has survived. It also calls `on_revoke` when it is closed, fenced or dropped.
     #[must_use]
     pub fn allow_overlap(mut self) -> Self {
         self.allows_overlap = true;
         self
-    }
-
-    /// Keeps the owners of a data channel or index task from overlapping. After two thirds of the TTL without a renewal,
-    /// the worker calls `on_revoke` for all assignments at once, and each call must return within the last third. It
-    /// takes them again if the session has survived. The work of a lost worker waits for the whole TTL.
-    /// If the worker is fenced or dropped, it also calls `on_revoke` for each assignment that is not yet released.
-    #[must_use]
-    pub fn strict(self) -> Self {
-        self.capacity(STRICT_CAPACITY, 1)
     }
 
     /// Sets how many `on_assign` calls may run at once, and how many `on_revoke` calls (16 each by default).
@@ -353,11 +329,12 @@ impl WorkerBuilder {
     }
 
     /// Opens the worker's session and starts taking assignments.
-    pub async fn start(self) -> Result<Worker, Error> {
+    pub async fn start(mut self) -> Result<Worker, Error> {
         let assignments = Arc::new(SharedAssignments::new());
-        let is_strict = self.worker.capacity.get(STRICT_CAPACITY) == Some(&1);
-        let keeps_deadline =
-            is_strict || (self.worker.kind() == v1::WorkerKind::DataNode && !self.allows_overlap);
+        if self.worker.kind() == v1::WorkerKind::DataNode && !self.allows_overlap {
+            self = self.capacity(STRICT_CAPACITY, 1);
+        }
+        let keeps_deadline = self.worker.capacity.get(STRICT_CAPACITY) == Some(&1);
         let opening = self
             .client
             .session(self.worker, self.ttl)
@@ -375,7 +352,6 @@ impl WorkerBuilder {
             state_sender,
             progress: Arc::default(),
             concurrency: self.concurrency,
-            is_strict,
             deadline: keeps_deadline.then(|| Deadline {
                 confirmed_until: session.confirmed_until.clone(),
                 margin: self.ttl / 3,
@@ -383,25 +359,11 @@ impl WorkerBuilder {
             }),
         };
         self.client.handle.core().spawn(runner.run(self.client.workers()));
-        // The cluster takes a dropped session for a crash, after which only a strict worker's work waits for the TTL.
-        let (keeper, dropped) = oneshot::channel::<Session>();
-        if keeps_deadline && !is_strict {
-            let (assignments, states, limit) = (Arc::clone(&assignments), states.clone(), self.ttl);
-            // Closing the client waits for its own tasks, and this one lasts as long as the worker.
-            tokio::spawn(async move {
-                if let Ok(_session) = dropped.await
-                    && let Err(error) = release_all(&assignments, states, limit).await
-                {
-                    tracing::error!(%error, "a dropped data node has not released its channels");
-                }
-            });
-        }
         Ok(Worker {
-            session: Some(session),
+            session,
             assignments,
             states,
             release_timeout: keeps_deadline.then_some(self.ttl),
-            keeper: Some(AssertUnwindSafe(keeper)),
         })
     }
 }

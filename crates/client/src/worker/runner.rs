@@ -35,7 +35,6 @@ pub(super) struct HandlerRunner {
     /// How many handlers of each kind, taking and releasing, may run at once.
     pub(super) concurrency: usize,
     pub(super) deadline: Option<Deadline>,
-    pub(super) is_strict: bool,
 }
 
 #[derive(Default)]
@@ -106,8 +105,8 @@ impl HandlerRunner {
         }
         drop(reporting);
         active.running.shutdown().await;
-        // However its session has ended, a strict worker's work moves after the TTL.
-        if self.is_strict {
+        // However its session has ended, the work of a worker that keeps a deadline moves after the TTL.
+        if self.deadline.is_some() {
             let left: Vec<_> = self
                 .assignments
                 .inspect(|tracker| tracker.unreleased().cloned().collect());

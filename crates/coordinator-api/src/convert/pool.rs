@@ -210,7 +210,7 @@ fn worker(pool: &PoolView, session: Session, faults: &[WorkerFaults]) -> v1::Poo
             .capacity
             .get(CAPACITY)
             .map_or(1, |scaled| scaled / CAPACITY_SCALE),
-        strict: session.worker.is_strict(),
+        strict: !session.worker.allows_overlap(),
         name: session.worker.name,
         address: session.worker.address,
         draining: state.is_some_and(|state| state.draining),

@@ -107,7 +107,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let connection = request.extensions().get::<Connection>();
         let process = labels::process(request.metadata()).zip(connection.cloned());
         let watch = TopologyWatch {
-            process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
+            _process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
             dialled: labels::dialled(request.metadata()),
             departure: Departure {
                 lifecycle: self.lifecycle.clone(),
@@ -188,7 +188,8 @@ impl Departure {
 
 struct TopologyWatch {
     departure: Departure,
-    process: Option<ProcessStream>,
+    /// Counts this stream as a sign of life of the client's process.
+    _process: Option<ProcessStream>,
     dialled: Option<String>,
     context: ServiceContext,
     /// `None` if the stream is hurried.
@@ -234,11 +235,7 @@ impl TopologyWatch {
         if reload_members || !self.membership.is_known() {
             self.members.mark_unchanged();
             self.membership = ClusterMembers::from_status(&self.context.replica().status());
-            let is_direct = self.has_dialled_own_address();
-            if let Some(process) = &mut self.process {
-                process.is_direct = is_direct;
-            }
-            let is_balanced = self.dialled.is_some() && !is_direct;
+            let is_balanced = self.dialled.is_some() && !self.has_dialled_own_address();
             self.departure.token = is_balanced.then(|| self.departure.lifecycle.leavers.token());
         }
         let steps = self.started.elapsed().div_duration_f64(REPEAT_STEP).floor();

@@ -46,7 +46,7 @@ impl CoordinatorState {
 
     /// The sessions that have a ready copy of this one's items; none if it gets only the ordinary grace.
     pub fn standby_peers(&self, owner: LeaseId) -> Vec<Session> {
-        let is_eligible = |own: &Session| own.worker.prepares() && !own.worker.is_strict();
+        let is_eligible = |own: &Session| own.worker.prepares() && own.worker.allows_overlap();
         let has_standbys = self.policy(POOL_KIND).standbys > 0;
         let Some(own) = self.session(owner).filter(|own| has_standbys && is_eligible(own)) else {
             return Vec::new();

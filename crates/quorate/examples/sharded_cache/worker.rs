@@ -67,6 +67,7 @@ pub(crate) async fn run(seed: &str, name: &str, directory: PathBuf) -> Result<()
     };
     Worker::pool(&Client::builder([seed]).connect()?, POOL, name)
         .address(address)
+        .allow_overlap() // A standby then takes over at once, so a real store must check tokens.
         .run_prepared_until(shutdown, move |copy| {
             run_shard(copy, directory.clone(), Arc::clone(&queues))
         })

@@ -37,7 +37,9 @@ async def run(kind: str, name: str, seeds: list[str], storage: Path, listen: str
         await coordinator.read(lambda q: q.root.ListDatabases, ListDatabasesRequest())
         address = f"{listen.rpartition(':')[0]}:{server.add_insecure_port(listen)}"
         handlers = setup(coordinator, Storage(storage), server)
-        session = Session(coordinator, session_pb2.Worker(kind=worker_kind, name=name, address=address), handlers, ttl)
+        worker = session_pb2.Worker(kind=worker_kind, name=name, address=address)
+        # A data node fences its predecessor with a conditional write, so its channels may move soon after a crash.
+        session = Session(coordinator, worker, handlers, ttl, allow_overlap=True)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, session.drain)
         await server.start()
         collecting = None

@@ -3,9 +3,9 @@
 //! A worker has crashed if its session has no stream, and this replica, while responsive, has seen its
 //! [process](processes) close all its streams here. A cancelled session stream is not enough: clients cancel when
 //! the leader is slow. If [most sessions](mass_breaks) lose their streams at once, a proxy is blamed instead.
-//! For a worker that keeps a deadline, one of those streams must be direct: a load balancer can close the others.
 //! A live process can also report the crash of one of its workers.
 //!
+//! A firewall can close a live worker's connections too. So only a worker that allows an overlap loses its work early.
 //! `docs/build/pools.md` has the results for users.
 
 mod mass_breaks;
@@ -46,7 +46,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 const STALL: Duration = Duration::from_secs(2);
 /// A new leader serves the waiting requests before it reads all sessions.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(100);
-/// A restarted worker can join before the leader has read that its predecessor has ended.
+/// A worker can open its next session before the leader has read the end of the former stream.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_millis(250);
 const PREDECESSOR_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -127,28 +127,17 @@ impl CrashDetector {
         self.start_check(session, Loss::Abandoned);
     }
 
-    /// Whether the worker of `old` runs nothing any more, so that `new`, which takes its name, need not wait for the TTL.
+    /// Whether `new` comes from the worker of `old` itself, which then runs nothing, so that its items need not wait for the TTL.
     ///
-    /// A namesake shows that the closes were no proxy's restart, so it does not matter how many there were.
+    /// A worker opens another session only after it has stopped all items, as when its first `open` got no response.
     pub(super) async fn has_stopped(&self, old: &Session, new: &Worker) -> bool {
         let id = process_id(&old.worker);
-        // A worker opens another session only while it runs nothing, as when its first `open` got no response.
-        let is_same_process = id.is_some() && id == process_id(new);
-        let is_suspected = || self.replica.sessions().is_ok_and(|all| all.is_suspected(old.id));
-        let stopping = async {
-            loop {
-                if !self.registry.has_stream(old.id) {
-                    let mut process = id.and_then(|id| self.lock().processes.watch(id));
-                    process = process.filter(|process| process.borrow().closed.is_some());
-                    let closed = self.wait_for_evidence(&Loss::Unseen, process.as_mut(), true);
-                    if is_same_process || is_suspected() || closed.await.is_some() {
-                        return;
-                    }
-                }
+        let stream_ended = async {
+            while self.registry.has_stream(old.id) {
                 sleep(PREDECESSOR_POLL_INTERVAL).await;
             }
         };
-        timeout(PREDECESSOR_TIMEOUT, stopping).await.is_ok()
+        id.is_some() && id == process_id(new) && timeout(PREDECESSOR_TIMEOUT, stream_ended).await.is_ok()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -198,7 +187,7 @@ impl CrashDetector {
         let runtime = Handle::try_current().ok()?;
         let worker = self.replica.stale_image().ok()?.any_session(session)?.worker;
         let process = process_id(&worker).filter(|_| !matches!(loss, Loss::Abandoned));
-        let must_be_direct = worker.keeps_deadline();
+        let allows_overlap = worker.allows_overlap();
         let mut state = self.lock();
         if self.registry.has_stream(session) {
             return None;
@@ -214,7 +203,7 @@ impl CrashDetector {
         drop(state);
         let detector = Arc::clone(self);
         let checking = async move {
-            let check = detector.check(session, loss, process, must_be_direct, &withdrawn);
+            let check = detector.check(session, loss, process, allows_overlap, &withdrawn);
             withdrawn.run_until_cancelled(check).await;
             let mut state = detector.lock();
             if !withdrawn.is_cancelled() {
@@ -231,7 +220,7 @@ impl CrashDetector {
         session: LeaseId,
         loss: Loss,
         mut process: Option<watch::Receiver<Process>>,
-        must_be_direct: bool,
+        allows_overlap: bool,
         withdrawn: &CancellationToken,
     ) -> Option<()> {
         // Every break counts for the guard, because a proxy also carries forwarded streams. A change of leader ends
@@ -240,8 +229,8 @@ impl CrashDetector {
         if matches!(loss, Loss::Broken(_)) {
             self.guard_against_proxy_restart(session)?;
         }
-        let evidence = self.wait_for_evidence(&loss, process.as_mut(), must_be_direct);
-        if timeout(EVIDENCE_AGE_MAX, evidence).await != Ok(Some(())) {
+        let evidence = self.wait_for_evidence(&loss, process.as_mut());
+        if !allows_overlap || timeout(EVIDENCE_AGE_MAX, evidence).await != Ok(Some(())) {
             if is_break && self.registry.log.admits_worker_line() {
                 tracing::info!(
                     session = session.0,
@@ -289,18 +278,16 @@ impl CrashDetector {
         &self,
         loss: &Loss,
         process: Option<&mut watch::Receiver<Process>>,
-        must_be_direct: bool,
     ) -> Option<()> {
         let (closed_at, last, own) = match (process, loss) {
             (_, Loss::Abandoned) => return Some(()),
             (Some(process), _) => {
-                let close = {
-                    let ended = process.wait_for(|now| now.closed.is_some()).await.ok()?;
-                    match must_be_direct {
-                        true => ended.direct_close()?,
-                        false => ended.closed.clone()?,
-                    }
-                };
+                let close = process
+                    .wait_for(|now| now.closed.is_some())
+                    .await
+                    .ok()?
+                    .closed
+                    .clone()?;
                 let own = match loss {
                     Loss::Broken(connection) => connection.clone(),
                     _ if close.stream_age < STREAM_AGE_MIN => return None,
@@ -309,7 +296,7 @@ impl CrashDetector {
                 (close.at, close.connection, own)
             }
             // For a client that does not name its process, the connection stands for it.
-            (None, Loss::Broken(connection)) if !must_be_direct => {
+            (None, Loss::Broken(connection)) => {
                 connection.wait_for_end().await;
                 (Instant::now(), connection.clone(), connection.clone())
             }

@@ -12,8 +12,6 @@ use tokio::time::Instant;
 
 /// An older close is no evidence: a load balancer may have sent the next connection to another replica.
 pub(super) const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(5);
-/// The streams of a process that ends close within this time, also those that pass through a load balancer.
-const CLOSES_APART_MAX: Duration = Duration::from_secs(1);
 /// These low bits of a process id may differ between the workers of one process.
 const WORKER_BITS: u32 = 16;
 
@@ -28,7 +26,6 @@ pub(super) struct Process {
     open_streams: usize,
     /// Set while the process has no stream.
     pub(super) closed: Option<Close>,
-    last_direct_close: Option<Close>,
 }
 
 /// The end of a process's stream.
@@ -41,8 +38,6 @@ pub(super) struct Close {
 
 /// Counts as an open stream of a client process until it is dropped.
 pub(crate) struct ProcessStream {
-    /// Whether the client has dialled this replica's own address, so that no load balancer can close the stream.
-    pub(crate) is_direct: bool,
     process: watch::Sender<Process>,
     opened_at: Instant,
     connection: Connection,
@@ -61,7 +56,6 @@ impl Processes {
             process.closed.take().is_some()
         });
         ProcessStream {
-            is_direct: false,
             process,
             opened_at: Instant::now(),
             connection,
@@ -77,13 +71,6 @@ impl Processes {
 }
 
 impl Process {
-    /// The close of a direct stream, if the process has closed all its streams together with that one.
-    pub(super) fn direct_close(&self) -> Option<Close> {
-        let last = self.closed.as_ref()?;
-        let direct = self.last_direct_close.as_ref()?;
-        (last.at - direct.at <= CLOSES_APART_MAX).then(|| direct.clone())
-    }
-
     fn is_recent(&self) -> bool {
         let close = self.closed.as_ref();
         close.is_none_or(|close| close.at.elapsed() < EVIDENCE_AGE_MAX)
@@ -99,9 +86,6 @@ impl Drop for ProcessStream {
                 stream_age: self.opened_at.elapsed(),
                 connection: self.connection.clone(),
             };
-            if self.is_direct {
-                process.last_direct_close = Some(close.clone());
-            }
             process.closed = (process.open_streams == 0).then_some(close);
             process.closed.is_some()
         });
@@ -132,20 +116,5 @@ mod tests {
         assert_eq!(is_closed(&all), None);
         let _other = all.on_stream_opened(0, served.connection());
         assert_eq!(all.by_id.len(), 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_direct_close_counts_only_together_with_the_last_close() {
-        for (apart, want) in [(CLOSES_APART_MAX, true), (2 * CLOSES_APART_MAX, false)] {
-            let (mut all, served) = (Processes::default(), ServedConnection::new(None));
-            let [mut direct, balanced] = [ID; 2].map(|id| all.on_stream_opened(id, served.connection()));
-            let process = all.watch(ID).unwrap();
-            direct.is_direct = true;
-            drop(direct);
-            assert!(process.borrow().direct_close().is_none());
-            tokio::time::advance(apart).await;
-            drop(balanced);
-            assert_eq!(process.borrow().direct_close().is_some(), want);
-        }
     }
 }

@@ -538,12 +538,6 @@ impl Lessor {
         self.wake.notify_one();
     }
 
-    pub(super) fn is_in_grace(&self, session: LeaseId) -> bool {
-        self.running()
-            .as_ref()
-            .is_some_and(|running| running.graces.contains_key(&session))
-    }
-
     /// The time since the lease last had its full TTL, and whether that TTL is over.
     pub(super) fn age(&self, lease: LeaseKey) -> Option<(Duration, bool)> {
         let (now, running) = (self.now(), self.running());

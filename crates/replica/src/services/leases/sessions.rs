@@ -98,12 +98,12 @@ impl Sessions {
     }
 
     /// Reports that the session's worker seems to have crashed. The session expires after the grace period unless it
-    /// is renewed. Does nothing on a follower, or for a strict worker.
+    /// is renewed. Does nothing on a follower, or unless the worker allows an overlap.
     pub fn suspect(&self, session: LeaseId) {
         let image = self.applied_state.image();
         if image
             .any_session(session)
-            .is_some_and(|session| !session.is_strict(image.feature_level()))
+            .is_some_and(|session| session.worker.allows_overlap())
             && let Some(lease) = image.lease(session)
         {
             let grace = image
@@ -111,12 +111,6 @@ impl Sessions {
                 .map_or(self.grace, Duration::from_millis);
             self.lessor.start_grace(lease, grace);
         }
-    }
-
-    /// Whether the session is in the grace period that [`Self::suspect`] starts.
-    #[must_use]
-    pub fn is_suspected(&self, session: LeaseId) -> bool {
-        self.lessor.is_in_grace(session)
     }
 
     /// Ends a session. Closing again is harmless.
