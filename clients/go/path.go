@@ -59,7 +59,7 @@ func (p *pathChooser) waitForLateResponse(route *route, changed <-chan struct{})
 func (p *pathChooser) check(route *route, changed <-chan struct{}) *connection {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	d := doubt{leader: p.leader.NodeId, began: time.Now()}
+	d := doubt{leader: p.leader.NodeId, began: time.Now(), pace: &p.topology.pace}
 	var connected <-chan struct{}
 	if route != nil {
 		d.link = route.link
@@ -107,7 +107,7 @@ func (p *pathChooser) search(ctx context.Context, route *route, d doubt, backoff
 		replaces = route.link.id
 	}
 	var witness *connection
-	pause, quiet := jitter(backoff), silence
+	pause, quiet := d.pace.limit(jitter(backoff)), silence
 	isUrgent := route == nil && !p.topology.hadDirectPath.Load()
 	if !isUrgent {
 		if witness = d.findWitness(ctx, p.otherPaths(route), pause); witness == nil {
@@ -123,7 +123,7 @@ func (p *pathChooser) search(ctx context.Context, route *route, d doubt, backoff
 			}
 		}
 		began := time.Now()
-		if conn := p.openWithin(ctx, trial, replaces, 2*backoff); conn != nil {
+		if conn := p.openWithin(ctx, trial, replaces, max(d.pace.limit(2*backoff), trialPause)); conn != nil {
 			if route == nil {
 				return conn
 			}
@@ -166,11 +166,11 @@ func (p *pathChooser) giveLastChance(ctx context.Context, route *route, found *c
 		found = again
 	}
 	// gRPC does not show whether a full connection makes progress.
-	limit := 3 * stall
+	limit := p.topology.pace.limit(3*stall + 2*took)
 	if time.Since(p.replacedAt) < stallRepeated {
-		limit = stallRepeated
+		limit = stallRepeated + 2*took
 	}
-	if sleepPatiently(ctx, limit+2*took); ctx.Err() == nil {
+	if sleepPatiently(ctx, limit); ctx.Err() == nil {
 		p.replacedAt = time.Now()
 	}
 	return found

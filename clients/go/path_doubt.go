@@ -13,6 +13,7 @@ type doubt struct {
 	// The connection to the leader, or nil.
 	link  *connection
 	began time.Time
+	pace  *pace
 }
 
 // confirm returns when the leader responds on the connection, or the context ends.
@@ -82,7 +83,7 @@ func (d doubt) findWitness(ctx context.Context, others []trial, backoff time.Dur
 		case witness := <-results:
 			if witness != nil {
 				// A leader that has just woken up responds on all connections, in any order.
-				sleepPatiently(ctx, 2*time.Since(began))
+				sleepPatiently(ctx, d.pace.limit(2*time.Since(began)))
 				return witness
 			}
 			pending--

@@ -78,6 +78,7 @@ func (s *session) keep(ctx context.Context) error {
 	defer func() {
 		newest.stop()
 		older.stop()
+		s.conn.topology.pace.deadlines.Delete(s)
 	}()
 	newest = s.startAttachment(ctx, older, ended)
 	for {

@@ -156,7 +156,9 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
 		s.overdue.Reset(probeAfter)
 	}
 	if !s.AllowOverlap {
-		s.runs.extend(sentAt.Add(s.TTL * 2 / 3))
+		deadline := sentAt.Add(s.TTL * 2 / 3)
+		s.runs.extend(deadline)
+		s.conn.topology.pace.deadlines.Store(s.session, deadline)
 	}
 	s.warning.Reset(s.TTL/keepaliveDivisor + warningInterval)
 	s.resumeWithinMs.Store(resumeWithinMs)

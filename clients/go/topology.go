@@ -78,6 +78,7 @@ type topology struct {
 	// Signals a new connection to a replica.
 	connected chan struct{}
 	hurry     hurry
+	pace      pace
 }
 
 func newTopology(seeds []string, transport credentials.TransportCredentials, options []grpc.DialOption) *topology {

@@ -83,3 +83,16 @@ def test_a_short_cut_interrupts_no_run_and_loses_no_order(pool, relay):
     pool.put("cd")
     relay.heal()
     assert [run[1] for run in before & pool.settle(one=3)] == ["a"]
+
+
+def test_lost_packets_for_under_half_the_ttl_interrupt_no_run(pool, relay):
+    pool.put("ab")
+    for name in ("one", "two"):
+        pool.start(name, ttl=20, QUORATE_SEEDS=relay.address)
+    before = pool.settle(one=1, two=1)
+    # Each connection that sends meanwhile stays silent afterwards, as while TCP backs off.
+    relay.mtu = 1
+    time.sleep(8)
+    relay.heal()
+    time.sleep(8)
+    assert pool.running() == before

@@ -21,7 +21,7 @@ from .waiting import jitter, sleep_patiently, until
 
 class Paths:
     def __init__(self, trials: Trials, replicas: Replicas) -> None:
-        self._trials, self._replicas = trials, replicas
+        self._trials, self._replicas, self._pace = trials, replicas, replicas.pace
         self._returns, self._replaced_at = 0, -math.inf
         self._backoff = SearchBackoff()
 
@@ -71,10 +71,10 @@ class Paths:
     async def _search(self, doubt: Doubt, backoff: float) -> Connection | None:
         """Tries one path at a time."""
         current, witness = doubt.current, None
-        pause, quiet = jitter(backoff), timers.SILENCE
+        pause, quiet = self._pace.limit(jitter(backoff)), timers.SILENCE
         is_urgent = not current and not self._replicas.had_direct_path
         if not is_urgent:
-            witness = await doubt.find_witness(self._other_paths(current), pause)
+            witness = await doubt.find_witness(self._other_paths(current), pause, self._pace)
             if not witness:
                 quiet += pause
         dial_at = time.monotonic() + timers.ONE_WAY_LIMIT
@@ -86,7 +86,8 @@ class Paths:
             if shares:
                 found = await self._share_within(path, 2 * backoff)
             else:
-                found = await self._open_within(path, 2 * backoff, current.id if current else 0)
+                limit = max(self._pace.limit(2 * backoff), timers.TRIAL_PAUSE)
+                found = await self._open_within(path, limit, current.id if current else 0)
             took = time.monotonic() - began
             if found:
                 return await self._give_last_chance(current, found, took) if current else found
@@ -116,9 +117,11 @@ class Paths:
                     return found
                 unused, found = found, again
                 await unused.close()
-            is_repeated = time.monotonic() - self._replaced_at < timers.STALL_REPEATED
             # gRPC does not show whether a full connection makes progress.
-            await sleep_patiently((timers.STALL_REPEATED if is_repeated else 3 * timers.STALL) + 2 * took)
+            if time.monotonic() - self._replaced_at < timers.STALL_REPEATED:
+                await sleep_patiently(timers.STALL_REPEATED + 2 * took)
+            else:
+                await sleep_patiently(self._pace.limit(3 * timers.STALL + 2 * took))
         except BaseException:
             await found.close()
             raise

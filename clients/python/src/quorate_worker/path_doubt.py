@@ -7,6 +7,7 @@ import time
 from . import timers
 from .dial import Connection
 from .headers import to_node
+from .pace import Pace
 from .waiting import first_of, sleep_patiently
 
 
@@ -31,7 +32,7 @@ class Doubt:
                 return
             await sleep_patiently(left)
 
-    async def find_witness(self, others: list[Connection], backoff: float) -> Connection | None:
+    async def find_witness(self, others: list[Connection], backoff: float, pace: Pace) -> Connection | None:
         """Returns when a search is due, with the connection over which the leader has responded, if any."""
         began, permit = time.monotonic(), asyncio.Lock()
         witness: asyncio.Future[Connection] = asyncio.Future()
@@ -63,7 +64,7 @@ class Doubt:
             for task in (backing_off, *asking, *forwarded):
                 task.cancel()
         # A leader that has just woken up responds on all connections, in any order.
-        await sleep_patiently(2 * (time.monotonic() - began))
+        await sleep_patiently(pace.limit(2 * (time.monotonic() - began)))
         return witness.result()
 
 

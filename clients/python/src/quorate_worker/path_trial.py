@@ -10,6 +10,7 @@ from .config import Tls
 from .dial import Connection, Dialer, Options, open_watch
 from .headers import to_node
 from .hurry import Hurry
+from .pace import Pace
 
 # More than a jumbo frame.
 _PADDING = bytes(10_000)
@@ -22,6 +23,7 @@ class Replicas(Protocol):
     had_direct_path: bool
     first_leader_at: float
     hurry: Hurry
+    pace: Pace
 
     def connections(self) -> list[Connection]:
         """Those that respond, and pass through no other replica."""

@@ -203,10 +203,10 @@ class PoolSession:
                 match response.WhichOneof("kind"):
                     case "opened":
                         self._switch_to(attachment, outbox, response.opened, digest)
-                        self._renewed(renewals.on_renewed(), response.opened.resume_within_ms)
+                        self._renewed(topology, renewals.on_renewed(), response.opened.resume_within_ms)
                     case "kept_alive":
                         sent_at = renewals.on_renewed()
-                        self._renewed(sent_at, response.kept_alive.resume_within_ms)
+                        self._renewed(topology, sent_at, response.kept_alive.resume_within_ms)
                         if asyncio.get_running_loop().time() - sent_at < interval:
                             self._replacements = 0
                     case "order" if not outbox.opened:
@@ -264,10 +264,11 @@ class PoolSession:
         limit = self._ttl / timers.STREAM_SILENCE_DIVISOR
         return jitter(min(limit * 2 ** min(self._replacements, 2), self._ttl)) if self._replacements else limit
 
-    def _renewed(self, sent_at: float, resume_within_ms: int) -> None:
+    def _renewed(self, topology: Topology, sent_at: float, resume_within_ms: int) -> None:
         self._failover.on_renewed(resume_within_ms)
         if self._keeps_deadline:
-            self.runs.extend(sent_at + self._ttl * 2 / 3)
+            deadline = topology.pace.deadlines[self] = sent_at + self._ttl * 2 / 3
+            self.runs.extend(deadline)
 
     def _wake_outbox(self) -> None:
         if self._outbox:

@@ -147,6 +147,7 @@ class Session:
                 self._deadline.cancel()
             loop, deadline = asyncio.get_running_loop(), sent_at + self._ttl * 2 / 3
             self._deadline, self._is_overdue = loop.call_at(deadline, self._on_deadline), deadline <= loop.time()
+            self._coordinator._topology.pace.deadlines[self] = deadline
 
     def _on_deadline(self) -> None:
         log.warning("the session was not renewed in time; stopping all assignments")

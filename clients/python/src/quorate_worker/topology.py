@@ -19,6 +19,7 @@ from .config import Tls
 from .dial import FAILURES, Connection, Dialer, Options
 from .errors import if_closed_raise, leader_changed
 from .hurry import Hurry
+from .pace import Pace
 from .path import Paths
 from .path_trial import Trials
 from .redial import Redialer
@@ -128,6 +129,7 @@ class Topology:
         # The tasks that choose the path to the leader. Those of former leaders are cancelled.
         self._choosers: set[asyncio.Task[None]] = set()
         self.hurry = Hurry(self._open_connections, self.learn_leader)
+        self.pace = Pace()
         for seed in seeds:
             self._add(seed)
 

@@ -16,7 +16,7 @@ use super::dropped::abandon;
 use super::failover::is_urgent;
 use super::resume::{SessionEnd, leader_term, resume};
 use super::silence::SilenceTimer;
-use super::state::{SessionState, SessionTracker};
+use super::state::{SessionState, SessionTracker, deadline_margin};
 use crate::assignments::SharedAssignments;
 use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
@@ -241,7 +241,12 @@ impl KeepaliveTask {
     }
 
     fn publish(&self) {
-        self.confirmed_until.send_replace(self.tracker.confirmed_until());
+        let until = self.tracker.confirmed_until();
+        let former = self.confirmed_until.send_replace(until);
+        if let Some(margin) = deadline_margin(&self.worker, self.ttl) {
+            let pace = &self.core.topology.pace;
+            pace.move_deadline(Some(former - margin), until - margin);
+        }
         self.states.send_if_modified(|state| {
             let modified = *state != self.tracker.state();
             *state = self.tracker.state();

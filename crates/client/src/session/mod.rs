@@ -39,7 +39,7 @@ pub(crate) use failover::{Failover, is_urgent};
 pub(crate) use keepalive::millis;
 pub(crate) use silence::SilenceTimer;
 pub use state::SessionState;
-pub(crate) use state::resume_delay;
+pub(crate) use state::{STRICT_CAPACITY, deadline_margin, resume_delay};
 
 /// A session that is configured but not open yet; [`OpenSession::open`] opens it.
 #[derive(Debug)]

@@ -6,10 +6,19 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use quorate_api::v1;
 use quorate_types::limits::{SESSION_RESUME_DELAY_MS_MAX, SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN};
 use tokio::time::Instant;
 
 use crate::timers::{REOPEN_MAX, jittered, keepalive};
+
+/// The key in a worker's capacity with which it promises to keep its deadline.
+pub(crate) const STRICT_CAPACITY: &str = "quorate.strict";
+
+/// How long before its session can expire a worker releases its work. `None` if it keeps no deadline.
+pub(crate) fn deadline_margin(worker: &v1::Worker, ttl: Duration) -> Option<Duration> {
+    (worker.capacity.get(STRICT_CAPACITY) == Some(&1)).then(|| ttl / 3)
+}
 
 /// The state of a session. See [`crate::Session`] for what a worker may do in each state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

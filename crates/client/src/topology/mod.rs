@@ -12,6 +12,7 @@ mod demand;
 mod ip_fallback;
 mod leader_probe;
 mod overdue;
+mod pace;
 mod path;
 mod path_search;
 mod path_trial;

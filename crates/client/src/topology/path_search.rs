@@ -164,7 +164,8 @@ impl PathSearch<'_> {
         } else {
             backoff
         };
-        let (limit, asked_at) = (jittered(limit, entropy::random_fraction()), Instant::now());
+        let limit = self.paced(jittered(limit, entropy::random_fraction()));
+        let asked_at = Instant::now();
         let working = ask_witnesses(self.trials, &witnesses, limit).await;
         let mut paths = Vec::from_iter(self.other_paths().into_iter().map(|(path, _)| path));
         paths.extend(self.current.map(|(path, _)| path.clone()));
@@ -172,9 +173,13 @@ impl PathSearch<'_> {
             return (paths, limit);
         };
         // A leader that has just recovered responds on the current connection too.
-        lenient_sleep(2 * asked_at.elapsed()).await;
+        lenient_sleep(self.paced(2 * asked_at.elapsed())).await;
         paths.sort_by_key(|path| *path != working);
         (paths, Duration::ZERO)
+    }
+
+    fn paced(&self, wait: Duration) -> Duration {
+        self.trials.topology.pace.limit(wait)
     }
 
     fn other_paths(&self) -> Vec<(Path, Link)> {
@@ -198,7 +203,7 @@ impl PathSearch<'_> {
         for (path, limit) in trials {
             self.wait_for_silence(silence).await;
             let next_at = Instant::now() + TRIAL_PAUSE;
-            if let Some(found) = self.try_within(limit, path).await {
+            if let Some(found) = self.try_within(self.paced(limit).max(TRIAL_PAUSE), path).await {
                 return Some(found);
             }
             sleep_until(next_at).await;
@@ -248,8 +253,11 @@ impl PathSearch<'_> {
         let is_repeated = history
             .replaced_at
             .is_some_and(|at| at.elapsed() < STALL_REPEATED);
-        let limit = if is_repeated { STALL_REPEATED } else { stall };
-        link.breaker.wait_for_stall(limit + 2 * found.took).await;
+        let limit = match is_repeated {
+            true => STALL_REPEATED + 2 * found.took,
+            false => self.paced(stall + 2 * found.took),
+        };
+        link.breaker.wait_for_stall(limit).await;
         history.replaced_at = Some(Instant::now());
         found
     }

@@ -12,6 +12,7 @@ use tonic::Request;
 
 use super::breaker::Breaker;
 use super::demand::Demand;
+use super::pace::Pace;
 use super::report::{Leader, ReplicaReport};
 use super::tracker::LeaderTracker;
 use crate::deadline::lenient_sleep;
@@ -87,6 +88,7 @@ pub(crate) struct Topology {
     /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
     urgent_redials: watch::Sender<u64>,
     pub(crate) demand: Demand,
+    pub(crate) pace: Pace,
     /// Signalled while something waits for the leader. The client is then hurried for a while.
     pub(crate) hurry_wanted: Arc<Notify>,
     pub(super) is_hurried: AtomicBool,
@@ -129,6 +131,7 @@ impl Topology {
             latest_leader: watch::Sender::new(None),
             urgent_redials: watch::Sender::new(0),
             demand: Demand::default(),
+            pace: Pace::default(),
             overdue_response: Notify::new(),
             early_report: Notify::new(),
             hurry_wanted: Arc::default(),

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::assignments::{AssignmentTracker, Shard, SharedAssignments, work_key};
 use crate::client::Client;
 use crate::error::{Error, Outcome};
-use crate::session::Session;
+use crate::session::{STRICT_CAPACITY, Session, deadline_margin};
 
 use deadline::Deadline;
 use handlers::Handlers;
@@ -27,11 +27,9 @@ pub use progress::Progress;
 use runner::HandlerRunner;
 pub use state::WorkerState;
 
-/// The default session TTL. It applies unless the cluster sees the worker's process close its connections.
+/// The default session TTL. A worker that allows an overlap loses its work sooner if it crashes.
 pub(crate) const TTL_DEFAULT: Duration = Duration::from_secs(10);
 const CONCURRENCY_DEFAULT: usize = 16;
-/// The key in a worker's capacity with which it promises to keep its deadline.
-const STRICT_CAPACITY: &str = "quorate.strict";
 
 /// A worker that receives assignments from the cluster.
 ///
@@ -334,7 +332,7 @@ impl WorkerBuilder {
         if self.worker.kind() == v1::WorkerKind::DataNode && !self.allows_overlap {
             self = self.capacity(STRICT_CAPACITY, 1);
         }
-        let keeps_deadline = self.worker.capacity.get(STRICT_CAPACITY) == Some(&1);
+        let margin = deadline_margin(&self.worker, self.ttl);
         let opening = self
             .client
             .session(self.worker, self.ttl)
@@ -352,9 +350,9 @@ impl WorkerBuilder {
             state_sender,
             progress: Arc::default(),
             concurrency: self.concurrency,
-            deadline: keeps_deadline.then(|| Deadline {
+            deadline: margin.map(|margin| Deadline {
                 confirmed_until: session.confirmed_until.clone(),
-                margin: self.ttl / 3,
+                margin,
                 has_passed: false,
             }),
         };
@@ -363,7 +361,7 @@ impl WorkerBuilder {
             session,
             assignments,
             states,
-            release_timeout: keeps_deadline.then_some(self.ttl),
+            release_timeout: margin.is_some().then_some(self.ttl),
         })
     }
 }

@@ -1,0 +1,19 @@
+"""Shortens the waits of a path search as a worker's deadline nears.
+
+After lost packets TCP resends too late, so only a new connection can renew the session in time.
+"""
+
+import asyncio
+from weakref import WeakKeyDictionary
+
+
+class Pace:
+    def __init__(self) -> None:
+        # The deadline of each session, in the loop's time.
+        self.deadlines: WeakKeyDictionary[object, float] = WeakKeyDictionary()
+
+    def limit(self, seconds: float) -> float:
+        """Allows a quarter of the time until the next deadline. After a deadline, haste saves no item."""
+        now = asyncio.get_running_loop().time()
+        shares = [(deadline - now) / 4 for deadline in self.deadlines.values() if deadline > now]
+        return min([seconds, *shares])
