@@ -2,6 +2,7 @@
 
 import signal
 import subprocess
+import time
 
 import pytest
 from quorate_worker import Pool
@@ -18,6 +19,19 @@ def test_a_worker_leaves_without_releasing_a_stuck_item(pool):
     error = one.communicate(timeout=WAIT_SECONDS)[1].splitlines()[-1]
     assert one.returncode == 1 and "did not stop in time" in error and "hanging" in error
     assert pool.items()["hanging"].owner == "one"
+
+
+@pytest.mark.slow
+def test_a_stop_at_the_deadline_shows_as_a_failure(pool):
+    pool.put("a")
+    one = pool.start("one", ttl=18)
+    pool.settle(one=1)
+    # The last renewal is up to 3 s old, so the deadline of 12 s passes, but not the TTL.
+    one.send_signal(signal.SIGSTOP)
+    time.sleep(12.1)
+    one.send_signal(signal.SIGCONT)
+    wait_for(lambda: "missed its deadline" in pool.items()["a"].error)
+    pool.settle(one=1)
 
 
 @pytest.mark.slow

@@ -205,6 +205,12 @@ impl PoolOrders {
         None
     }
 
+    /// Whether the report tells of a stop that this leader has not ordered.
+    pub(super) fn is_unordered_stop(&self, pool: &PoolView, report: &v1::RunReport) -> bool {
+        let run = || pool.assignment(self.session.worker_or_session_id(), pool.work_of(&report.key)?);
+        report.state() == State::Stopped && run().is_some_and(|run| !run.release)
+    }
+
     /// The item of a current run or copy, whether that is ready by the state, and its generation.
     fn find(&self, pool: &PoolView, (key, token): &RunId) -> Option<(WorkItemId, bool, u32)> {
         let (work, id) = (pool.work_of(key)?, self.session.worker_or_session_id());

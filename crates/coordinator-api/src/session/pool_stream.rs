@@ -40,6 +40,7 @@ use crate::status;
 /// So many orders or commits may follow a keepalive before the next request is read. On a busy leader, the next
 /// keepalive is always waiting by then, and would keep them back for ever.
 const STEPS_PER_KEEPALIVE: usize = 16;
+const MISSED_DEADLINE: &str = "the worker missed its deadline: it was blocked, paused or cut off";
 
 pub(crate) struct PoolStream {
     /// In their stored form, as capacities.
@@ -356,6 +357,7 @@ impl PoolStream {
                 }
                 pool::check_report(&report).map_err(malformed)?;
                 joined.probes.on_report(&report);
+                self.fail_if_overdue(&pool, &joined.orders, &mut report);
                 joined
                     .item_reports
                     .keep_last(&pool, &joined.orders.session, &mut report);
@@ -393,6 +395,18 @@ impl PoolStream {
                 "open",
                 "was already sent; open another stream for another session",
             ))),
+        }
+    }
+
+    /// A stop at the deadline is a failed run. As a release, it would hide an item that blocks its worker at each start.
+    fn fail_if_overdue(&self, pool: &PoolView, orders: &PoolOrders, report: &mut v1::RunReport) {
+        if orders.session.worker.keeps_deadline()
+            && orders.is_unordered_stop(pool, report)
+            && let Ok(sessions) = self.context.replica().sessions()
+            && sessions.fell_silent(orders.session.id)
+        {
+            report.set_state(v1::run_report::State::Failed);
+            report.error = MISSED_DEADLINE.to_owned();
         }
     }
 

@@ -23,6 +23,7 @@ pub(crate) struct Metrics {
     proposals: Family<ResultLabel, Counter>,
     proposal_seconds: Histogram,
     orphans: OrphanCounters,
+    late_renewals: Counter,
     planning: PlanningMetrics,
     applies: ApplyCounters,
 }
@@ -165,6 +166,12 @@ impl Metrics {
             renewed: orphans("renewed"),
             spared: orphans("spared"),
         };
+        let late_renewals = Counter::default();
+        registry.register(
+            "late_session_renewals",
+            "Renewals of worker sessions for which this leader has waited over half of their TTL",
+            late_renewals.clone(),
+        );
         let planning = PlanningMetrics {
             // 20 microseconds to about 0.6 seconds.
             seconds: Histogram::new(exponential_buckets(0.000_02, 2.0, 16)),
@@ -203,6 +210,7 @@ impl Metrics {
             proposals,
             proposal_seconds,
             orphans,
+            late_renewals,
             planning,
         }
     }
@@ -213,6 +221,10 @@ impl Metrics {
 
     pub(crate) fn planning(&self) -> PlanningMetrics {
         self.planning.clone()
+    }
+
+    pub(crate) fn late_renewals(&self) -> Counter {
+        self.late_renewals.clone()
     }
 
     pub(crate) fn orphans(&self) -> OrphanCounters {

@@ -162,6 +162,7 @@ pub(super) fn assemble(
         applied_state: applied_state.clone(),
         lessor: Arc::clone(&lessor),
         grace: shared.config.session_grace,
+        late_renewals: shared.metrics.late_renewals(),
     };
     let timestamps = TimestampService {
         barrier: read_index.clone(),

@@ -110,6 +110,8 @@ struct TermTimers {
     client_stalls: Outages,
     /// The grace period of each session whose worker seems to have crashed.
     graces: BTreeMap<LeaseId, Range<Duration>>,
+    /// When each session was last renewed after a [silence](Self::is_silent).
+    late_renewals: BTreeMap<LeaseId, Duration>,
     evictions: Evictions,
     /// Leases whose expiry may be in the log. They are never renewed, and it is proposed until it is applied.
     undecided: BTreeSet<LeaseKey>,
@@ -161,12 +163,22 @@ impl TermTimers {
         }
     }
 
+    /// For how long outages or stalls have kept this leader from renewing sessions.
+    fn unserved_since(&self, start: Duration, now: Duration) -> Duration {
+        let stalled = self.client_stalls.since(start, now);
+        stalled.max(self.outages.since(start, now))
+    }
+
+    /// Whether, by `at`, this leader has waited in vain for a renewal for over half of the session's TTL.
+    fn is_silent(&self, session: LeaseId, at: Duration, now: Duration) -> bool {
+        let timer = LeaseKey::Session(session);
+        let ttl = self.timers.ttl_began(timer).zip(self.timers.ttl_ends(timer));
+        ttl.is_some_and(|(began, ends)| at > began + (ends - began) / 2 + self.unserved_since(began, now))
+    }
+
     /// When a session's TTL or grace period ends if outages and stalls do not count.
     fn session_expiry(&self, session: LeaseId, now: Duration) -> Option<Duration> {
-        let end_of = |period: &Range<Duration>| {
-            let stalled = self.client_stalls.since(period.start, now);
-            period.end + stalled.max(self.outages.since(period.start, now))
-        };
+        let end_of = |period: &Range<Duration>| period.end + self.unserved_since(period.start, now);
         let timer = LeaseKey::Session(session);
         let ttl = self.timers.ttl_began(timer)?..self.timers.ttl_ends(timer)?;
         self.graces
@@ -352,6 +364,7 @@ impl Lessor {
             outages: Outages::default(),
             client_stalls,
             graces: BTreeMap::new(),
+            late_renewals: BTreeMap::new(),
             evictions,
             undecided,
         });
@@ -463,6 +476,7 @@ impl Lessor {
         if let Some(running) = self.running().as_mut() {
             running.timers.stop(LeaseKey::Session(lease));
             running.graces.remove(&lease);
+            running.late_renewals.remove(&lease);
         }
     }
 
@@ -504,6 +518,26 @@ impl Lessor {
         let orphans = running.as_ref().and_then(|running| running.orphans.as_ref());
         let is_orphan = |lease: &&KvGrant| orphans.is_some_and(|orphans| orphans.is_orphan(**lease));
         leases.iter().filter(is_orphan).copied().collect()
+    }
+
+    /// Call this before [`Self::renew`]. Returns whether the renewal ends a silence that is no fault of the cluster.
+    pub(super) fn record_if_late(&self, session: LeaseId, arrived: Instant) -> bool {
+        let (arrived, now) = (arrived.duration_since(self.started), self.now());
+        let mut running = self.running();
+        let late = running
+            .as_mut()
+            .filter(|running| running.is_silent(session, arrived, now));
+        late.map(|running| running.late_renewals.insert(session, now))
+            .is_some()
+    }
+
+    /// Whether the session is in such a silence, or has ended one within `period`.
+    pub(super) fn fell_silent(&self, session: LeaseId, period: Duration) -> bool {
+        let now = self.now();
+        self.running().as_ref().is_some_and(|running| {
+            let renewed_at = running.late_renewals.get(&session);
+            running.is_silent(session, now, now) || renewed_at.is_some_and(|at| now < *at + period)
+        })
     }
 
     /// Renews a session as of `arrived`. A read barrier must have passed since then. Returns the TTL, or

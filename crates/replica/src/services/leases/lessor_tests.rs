@@ -329,3 +329,33 @@ async fn the_next_leader_does_not_count_a_stall_against_a_session() {
         assert_eq!(lessor.take_due(&[]).len(), ended, "{serves_clients}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_silence_counts_only_while_the_leader_serves_and_is_remembered_for_a_while() {
+    let ttl = Duration::from_millis(SESSION_TTL_MS_MIN);
+    for leader_serves in [true, false] {
+        let (image, lessor) = (with_sessions(1), Lessor::new(None, OrphanCounters::default()));
+        let session = image.leases().next().expect("a session").id;
+        let serve = || {
+            lessor.record_availability();
+            lessor.record_clients_served();
+        };
+        lessor.start_term(Term(1), &image);
+        serve();
+        lessor.renew(session, Instant::now());
+        for step in 0..18 {
+            assert!(step > 10 || !lessor.fell_silent(session, ttl));
+            advance(ttl / 20).await;
+            if leader_serves {
+                serve();
+            }
+        }
+        serve();
+        assert_eq!(lessor.fell_silent(session, ttl), leader_serves);
+        assert_eq!(lessor.record_if_late(session, Instant::now()), leader_serves);
+        lessor.renew(session, Instant::now());
+        advance(ttl / 4).await;
+        assert_eq!(lessor.fell_silent(session, ttl), leader_serves);
+        assert!(!lessor.fell_silent(session, ttl / 4));
+    }
+}

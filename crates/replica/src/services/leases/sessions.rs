@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prometheus_client::metrics::counter::Counter;
 use quorate_coordinator::{CoordinatorRejection, CoordinatorReply, LeaseId, OpenSession, Worker};
 use quorate_machine::{Command, Rejection, Reply};
 use quorate_types::Epoch;
@@ -38,6 +39,7 @@ pub struct Sessions {
     pub(crate) applied_state: AppliedState,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) grace: Duration,
+    pub(crate) late_renewals: Counter,
 }
 
 impl Sessions {
@@ -81,6 +83,9 @@ impl Sessions {
                 epoch,
             })));
         }
+        if self.lessor.record_if_late(session, arrived) {
+            self.late_renewals.inc();
+        }
         match self.lessor.renew(session, arrived) {
             Some(ttl) => Ok(Ok(SessionGrant {
                 session,
@@ -95,6 +100,17 @@ impl Sessions {
                 leader: None,
             }),
         }
+    }
+
+    /// Whether, within its last TTL, the session was not renewed for over half of that. The time in which the cluster
+    /// could not renew it does not count, so the worker or its network is at fault.
+    #[must_use]
+    pub fn fell_silent(&self, session: LeaseId) -> bool {
+        let lease = self.applied_state.image().lease(session);
+        lease.is_some_and(|lease| {
+            self.lessor
+                .fell_silent(session, Duration::from_millis(lease.ttl_ms))
+        })
     }
 
     /// Reports that the session's worker seems to have crashed. The session expires after the grace period unless it
