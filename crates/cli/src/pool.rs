@@ -36,7 +36,7 @@ enum Command {
         item: ItemName,
         /// Text that the item's worker receives [default: unchanged, or empty for a new item]
         payload: Option<String>,
-        /// Load that the item puts on its worker [default: unchanged, or 1 for a new item]
+        /// Load that the item puts on its worker; 0 counts as 1 [default: unchanged, or 1 for a new item]
         #[arg(long, value_name = "N")]
         weight: Option<u64>,
     },

@@ -210,7 +210,7 @@ impl RestoredView {
             false => "",
         };
         let line = format!(
-            "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd revision {}){raise}; restore the other replicas, then start them all",
+            "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd revision {}){raise}; restore any other replicas with the same list, then start them all",
             self.data_dir, self.name, self.node_id, self.cluster_id, self.revision, self.etcd_revision
         );
         escape_control_chars(&line) + "\n"

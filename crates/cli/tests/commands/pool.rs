@@ -362,7 +362,8 @@ async fn crashes_and_missing_standbys_are_shown_and_the_policy_sets_the_worst_it
     json("pool policy p --standbys 1 --restart-grace-ms 1");
     json("pool put p worst");
     for crashes in 1..=2 {
-        let worker = Worker::pool(&client, "p", "a").ttl(HOUR).start(|item| {
+        let worker = Worker::pool(&client, "p", "a").ttl(HOUR).allow_overlap();
+        let worker = worker.start(|item| {
             item.loading();
             pending()
         });

@@ -27,7 +27,7 @@ impl DamageStatus {
             format!("{what}; this replica is rewriting its data from memory, so keep it running")
         });
         let repaired = self.last_repaired.iter().map(|what| {
-            format!("this replica has repaired its data directory; check its disk. The cause: {what}")
+            format!("this replica has repaired its data directory; if files were damaged, check its disk. The cause was: {what}")
         });
         let kept = self.kept.iter().map(|path| {
             format!("this replica has rejoined by itself, and its earlier files are in {}; move them out of the data directory", path.display())

@@ -58,7 +58,7 @@ pub(crate) enum CopyError {
     Readded,
     #[error(
         "the data directory was restored, but this member has already run on another one, whose writes it lacks. \
-         So it takes no part in the cluster: at startup it moves its files aside and rejoins. To take the whole \
+         Start it again while the others run: it then moves its files aside and rejoins. To take the whole \
          cluster back to the backup instead, stop all replicas, and restore each with a new --token"
     )]
     RestoredAgain,
