@@ -1,8 +1,8 @@
 """Keeps a worker's session open across broken streams and leader changes. See session.proto."""
 
 import asyncio
-import copy
 import contextlib
+import copy
 import logging
 import random
 from collections.abc import AsyncIterator, Mapping
