@@ -209,5 +209,5 @@ def test_clients_and_replicas_of_the_previous_release_work_beside_new_ones(built
                 transfer = [built("quorate"), "leader", "transfer", "--to", leader, "--seeds", cluster.seeds]
                 subprocess.run(transfer, check=True, env=ENVIRONMENT)
                 for program in ("released", "quorate"):
-                    clients.run(built(program), "pool", "put", "other", "key", "payload")
+                    clients.run(built(program), "pool", "put", "other", "key", "payload", "--weight", "1")
                 clients.check_workers()
