@@ -150,6 +150,10 @@ func (c *call) followRedirect(trailer metadata.MD) {
 
 // backOff does not delay an attempt on another route.
 func (c *call) backOff(failed *route, err error) {
+	if failed.isDetour {
+		// A replica that cannot forward fails calls at once, so none becomes overdue.
+		notify(failed.overdue)
+	}
 	c.lastError, c.delay = err, min(max(2*c.delay, retryMin), cmp.Or(c.delayMax, retryMax))
 	sleep(c.ctx, jitter(c.delay), failed.ctx.Done())
 }

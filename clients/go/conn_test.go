@@ -166,8 +166,13 @@ func TestAnotherClusterIsNotFollowed(t *testing.T) {
 	f := newFake(t, Config{})
 	route := f.conn.topology.wait(f.ctx)
 	leader := &wire.LeaderHint{NodeId: 2, Term: 9, Address: f.members[1].ClientAddress}
-	other := &connection{firstReport: &wire.Topology{ClusterId: []byte("other"), Leader: leader}}
-	equal(t, f.conn.topology.watch(other, &replica{}), errOtherCluster)
+	dialer, r := f.conn.topology.dialer(leader.Address), &replica{}
+	other, err := dialer.connect(f.ctx)
+	equal(t, err, nil)
+	other.firstReport = &wire.Topology{ClusterId: []byte("other"), Leader: leader}
+	f.conn.topology.learnLeader(other.firstReport)
+	f.conn.topology.watch(f.ctx, other, r)
+	equal(t, r.err, errOtherCluster)
 	equal(t, f.conn.topology.wait(f.ctx), route)
 }
 

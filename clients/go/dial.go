@@ -6,7 +6,6 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -29,18 +28,11 @@ const watchTopologyMethod = "/quorate.v1.Cluster/WatchTopology"
 
 var errNoResponse = errors.New("no response")
 
-// A path leads to the replica at an address, or through it to the leader.
-type path struct {
-	address string
-	// The leader's node id if the replica forwards, or else 0.
-	leader uint64
-	// A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
-	direct bool
-}
-
-// A dialer opens connections on one path, up to the replica's first response.
+// A dialer opens connections to one address, up to the replica's first response.
 type dialer struct {
-	path
+	address string
+	// A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
+	direct  bool
 	options []grpc.DialOption
 	lookup  func(ctx context.Context, host string) ([]string, error)
 }
@@ -49,45 +41,32 @@ type connection struct {
 	*grpc.ClientConn
 	reports     grpc.ClientStream
 	firstReport *wire.Topology
-	path
+	address     string
+	direct      bool
 	// The replica's id for the connection.
 	id uint64
 	// Whether this is the replica's address for operators.
 	isOperatorPort bool
-	// The connection that owns the ClientConn, if this one only shares it.
-	owner *connection
-	// Ends the reports without an effect on the connection, if nothing reads them.
-	stopReports context.CancelFunc
 	// Ends the reports. Their reader then ends the route, and closes the connection.
 	disconnect context.CancelFunc
 	err        error
-	// The last report, and the last message of any call.
-	reportedAt, heardAt instant
-	// The leader of the last report, or 0.
-	reportedLeader atomic.Uint64
+	// The last message of any call.
+	heardAt instant
 	// The context of the last hurried topology stream, or nil. The topology's lock guards it.
 	hurriedStream context.Context
 }
 
 func (c *connection) close() {
 	c.disconnect()
-	if c.owner == nil {
-		c.Close()
-	}
+	c.Close()
 }
 
 func (c *connection) readReport(report *wire.Topology) error {
 	if err := c.reports.RecvMsg(report); err != nil {
 		return err
 	}
-	c.reportedLeader.Store(report.Leader.GetNodeId())
-	c.reportedAt.setNow()
 	c.heardAt.setNow()
 	return nil
-}
-
-func (c *connection) isReporting() bool {
-	return c != nil && time.Since(c.reportedAt.get()) < reportTimeout
 }
 
 func (c *connection) probe(ctx context.Context, request *wire.ProbePathRequest) bool {
@@ -108,7 +87,7 @@ func (d *dialer) connect(ctx context.Context) (winner *connection, _ error) {
 			return nil, err
 		}
 		ctx, disconnect := context.WithCancel(ctx)
-		attempt := &connection{ClientConn: conn, firstReport: &wire.Topology{}, path: d.path, disconnect: disconnect}
+		attempt := &connection{ClientConn: conn, firstReport: &wire.Topology{}, address: d.address, direct: d.direct, disconnect: disconnect}
 		d.direct = !d.direct
 		defer func() {
 			if attempt != winner {
@@ -155,7 +134,6 @@ func (d *dialer) newClient(ctx context.Context) (*grpc.ClientConn, error) {
 
 func (c *connection) openWatch(ctx context.Context) (err error) {
 	ctx = metadata.AppendToOutgoingContext(ctx, "quorate-process", processID, "quorate-dialled-bin", c.address)
-	ctx, c.stopReports = context.WithCancel(ctx)
 	c.reports, err = c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, watchTopologyMethod)
 	if err != nil {
 		return err

@@ -18,7 +18,8 @@ func TestOneWorkingAddressOfANameIsEnough(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		d := f.conn.topology.dialer(path{address: "seed.test:1", direct: true})
+		d := f.conn.topology.dialer("seed.test:1")
+		d.direct = true
 		d.options = append(d.options, dial)
 		d.lookup = func(context.Context, string) ([]string, error) { return []string{"127.0.0.2", "127.0.0.3"}, nil }
 		conn, err := d.connect(f.ctx)

@@ -40,6 +40,8 @@ type fake struct {
 	staggersForever bool
 	// This many more calls fail that are forwarded to node 1, as they do when it is dead.
 	failingForwards atomic.Int32
+	// The connections that the fronts have accepted, and how many of the first are forgotten, as by a NAT.
+	accepted, forgotten atomic.Int32
 	// The members advertise an address that nothing listens at, as behind a load balancer.
 	hidesMembers bool
 	// If set, a topology stream that opens at the address of node 2 gets this replica's reports.
@@ -101,7 +103,7 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 	result := make(chan error, 1)
 	call := arrival{stream, node, result}
 	method, _ := grpc.MethodFromServerStream(stream)
-	// The named node serves a forwarded topology stream. Other calls show the test where they have arrived.
+	// A forwarded call shows the test where it has arrived.
 	if target, err := strconv.ParseUint(call.header("quorate-forward"), 10, 64); err == nil {
 		node = target
 		if node == 1 && f.failingForwards.Add(-1) >= 0 {

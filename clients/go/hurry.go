@@ -10,7 +10,7 @@ import (
 )
 
 // A hurry learns of a new leader ahead of the replicas' stagger, over a second topology stream on each connection.
-// It lasts while something waits for the leader, and for reportTimeout more, because calls come in groups.
+// It lasts while something waits for the leader, and for timeout more, because calls come in groups.
 // The topology's lock guards it.
 type hurry struct {
 	waiters  int
@@ -46,37 +46,35 @@ func (t *topology) isHurried() bool {
 func (t *topology) updateHurry() {
 	switch h := &t.hurry; {
 	case h.ctx == nil || t.ctx.Err() != nil:
-	case h.waiters == 0 && time.Since(h.waitedAt) > reportTimeout:
+	case h.waiters == 0 && time.Since(h.waitedAt) > timeout:
 		h.cancel()
 		h.ctx = nil
 	default:
 		for _, r := range t.replicas {
 			t.startHurriedStream(r.conn)
 		}
-		if t.detour != nil {
-			t.startHurriedStream(t.detour.conn)
-		}
 	}
 }
 
 func (t *topology) startHurriedStream(conn *connection) {
-	if conn == nil || conn.owner != nil || conn.hurriedStream != nil && conn.hurriedStream.Err() == nil {
+	if conn == nil || conn.hurriedStream != nil && conn.hurriedStream.Err() == nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(t.hurry.ctx)
 	conn.hurriedStream = ctx
 	t.watchers.Go(func() {
 		defer cancel()
-		// The connection's own stream reports any failure.
-		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, watchTopologyMethod)
-		if err != nil || stream.SendMsg(&wire.WatchTopologyRequest{Hurried: true}) != nil {
-			return
-		}
-		for {
-			report := &wire.Topology{}
-			if stream.RecvMsg(report) != nil || !t.learnLeader(report) {
-				return
-			}
-		}
+		conn.readHurriedReports(ctx, t.learnLeader)
 	})
+}
+
+// readHurriedReports ignores a failure, which the connection's own stream reports.
+func (c *connection) readHurriedReports(ctx context.Context, use func(*wire.Topology)) {
+	stream, err := c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, watchTopologyMethod)
+	if err != nil || stream.SendMsg(&wire.WatchTopologyRequest{Hurried: true}) != nil {
+		return
+	}
+	for report := new(wire.Topology); stream.RecvMsg(report) == nil; report = new(wire.Topology) {
+		use(report)
+	}
 }

@@ -55,7 +55,7 @@ func TestTheHurryEndsAfterTheCalls(t *testing.T) {
 	f.await(func() bool { return f.hurriedWatches.Load() == 3 })
 
 	f.conn.topology.mu.Lock()
-	f.conn.topology.hurry.waitedAt = time.Now().Add(-2 * reportTimeout)
+	f.conn.topology.hurry.waitedAt = time.Now().Add(-2 * timeout)
 	f.conn.topology.mu.Unlock()
 	f.elect(1, 2)
 	f.await(func() bool { return f.hurriedWatches.Load() == 0 })
@@ -78,8 +78,7 @@ func TestAnotherWorkerFollowsTheOldLeadersRedirectWithoutHurry(t *testing.T) {
 
 func TestTheWaitForTheStaggerCountsTowardsThePause(t *testing.T) {
 	const window = time.Hour
-	s := &session{TTL: 3 * window, conn: newFake(t, Config{}).conn}
-	s.resumeWithinMs.Store(uint64(window.Milliseconds()))
+	s := &session{TTL: 6 * window, conn: newFake(t, Config{}).conn, resumeWithin: window}
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	pauseAfter := func(waited time.Duration) time.Duration { return window - s.pause(ended, time.Now().Add(-waited)) }
@@ -93,7 +92,7 @@ func TestALeaderIsNotProbedWhileItResumesTheSessions(t *testing.T) {
 	t.Parallel()
 	s := newScripted(t, Worker{TTL: 6 * time.Second}, func(f *fake) { f.isLeaderSlow.Store(true) })
 	s.receive()
-	s.send(&wire.JoinPoolResponse{KeptAlive: &wire.KeptAlive{ResumeWithinMs: 2000}})
+	s.send(&wire.JoinPoolResponse{KeptAlive: &wire.KeptAlive{ResumeWithinMs: 1000}})
 	s.order(wire.RunOrder_ACTION_RUN, "a")
 	s.nextReport()
 	elected := time.Now()
@@ -101,7 +100,7 @@ func TestALeaderIsNotProbedWhileItResumesTheSessions(t *testing.T) {
 	s.at(2)
 	before := s.heldProbes.Load()
 	s.await(func() bool { return s.heldProbes.Load() > before })
-	equal(t, time.Since(elected) > 2*time.Second, true)
+	equal(t, time.Since(elected) > time.Second, true)
 }
 
 func TestADeadFollowerIsDialledOnceAndThenLeftAlone(t *testing.T) {

@@ -119,24 +119,24 @@ func (l *login) readPassword() (password string, isNew bool) {
 func (l *login) onRejected() {
 	if l.hasLoggedIn {
 		slog.Warn("Quorate rejects the password", "user", l.config.User)
-		l.pause = min(max(2*l.pause, loginPauseMin), loginPauseMax)
+		l.pause = min(max(2*l.pause, loginPause), loginPauseMax)
 	}
-	l.pausedUntil = time.Now().Add(jitter(max(l.pause, loginPauseMin)))
+	l.pausedUntil = time.Now().Add(jitter(max(l.pause, loginPause)))
 }
 
 // keepFresh exchanges the token before it expires. A use extends it only at one replica, so a failover would need a login.
 func (l *login) keepFresh(t *topology) {
-	for pause := tokenFirst; t.ctx.Err() == nil; {
+	for pause := loginPause; t.ctx.Err() == nil; {
 		sleep(t.ctx, jitter(pause), nil)
 		if old := l.token(); old != "" {
-			pause = cmp.Or(l.exchange(t, old), min(pause, tokenRetry))
+			pause = cmp.Or(l.exchange(t, old), min(pause, timeout))
 		}
 	}
 }
 
 // exchange returns the pause before the next one, or 0 if it has failed.
 func (l *login) exchange(t *topology, old string) time.Duration {
-	ctx, cancel := context.WithTimeout(t.ctx, tokenRetry)
+	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
 	route := t.wait(ctx)
 	if route == nil {
@@ -164,14 +164,14 @@ func (l *login) exchange(t *topology, old string) time.Duration {
 func (l *login) followPasswordFile(t *topology) {
 	// Only a built-in login has two valid passwords at once, and a try costs it no hash.
 	for l.isBuiltIn() && l.config.PasswordFile != "" && t.ctx.Err() == nil {
-		sleep(t.ctx, jitter(passwordPoll), nil)
+		sleep(t.ctx, jitter(loginPause), nil)
 		l.switchPassword(t)
 	}
 }
 
 // switchPassword changes nothing unless the cluster accepts a new password from the file.
 func (l *login) switchPassword(t *topology) {
-	ctx, cancel := context.WithTimeout(t.ctx, tokenRetry)
+	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
 	if l.token() == "" || !l.lock(ctx) {
 		return

@@ -5,14 +5,13 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"quorate/clients/go/internal/wire"
 )
 
-// front listens in place of a node. It loses all from a large packet on.
+// front listens in place of a node. It loses all from a large packet on, or once the connection is forgotten.
 func (f *fake) front(node uint64, mtu int) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	equal(f.T, err, nil)
@@ -25,9 +24,10 @@ func (f *fake) front(node uint64, mtu int) {
 		}
 		defer server.Close()
 		go io.Copy(client, server)
+		number := f.accepted.Add(1)
 		for packet := make([]byte, 1<<16); err == nil; {
 			var length int
-			if length, err = client.Read(packet); length > mtu {
+			if length, err = client.Read(packet); length > mtu || number <= f.forgotten.Load() {
 				io.Copy(io.Discard, client)
 				return
 			}
@@ -78,23 +78,28 @@ func TestACallThatStallsAtTheLeaderIsResentThroughAnotherReplica(t *testing.T) {
 	equal(t, <-next, nil)
 }
 
-func TestAClientBehindALoadBalancerWaitsForTheStaggerBeforeItDials(t *testing.T) {
-	began := time.Now()
+func TestAClientBehindALoadBalancerDoesNotDialWhileItsReplicaFollowsTheLeader(t *testing.T) {
+	t.Parallel()
 	f := newFake(t, Config{}, func(f *fake) {
 		f.hidesMembers = true
-		f.failingForwards.Store(1000)
-	})
-	for f.watches.Load() < 2 {
-		equal(t, sleep(f.ctx, 10*time.Millisecond, nil), false)
-	}
-	equal(t, time.Since(began) >= oneWayLimit, true)
-}
-
-func TestAClientBehindALoadBalancerRepeatsAFailedForwardingOverItsConnection(t *testing.T) {
-	f := newFake(t, Config{}, func(f *fake) {
-		f.hidesMembers = true
-		f.failingForwards.Store(1)
+		f.failingForwards.Store(4)
 	})
 	route := f.conn.topology.wait(f.ctx)
-	equal(t, route != nil && route.link.owner != nil, true)
+	equal(t, route != nil && route.isDetour, true)
+	equal(t, f.watches.Load(), 1)
+}
+
+func TestAForgottenConnectionIsReplacedByTheOneThatTheSearchHasDialled(t *testing.T) {
+	t.Parallel()
+	f := newFake(t, Config{RequestIDs: true}, func(f *fake) {
+		f.seed, f.hidesMembers = 1, true
+		f.front(1, 1<<16)
+	})
+	f.conn.topology.wait(f.ctx)
+	f.forgotten.Store(f.accepted.Load())
+	result := f.invoke("/test.Service/Method")
+	f.at(1).respond(&wire.Empty{})
+	equal(t, <-result, nil)
+	equal(t, f.replacingProbes.Load() > 0, true)
+	equal(t, f.conn.topology.wait(f.ctx).isDetour, false)
 }

@@ -255,13 +255,13 @@ func (t *runTable) execute(item Item) {
 
 // watchStop marks a cancelled run as stuck unless it ends in time.
 func (t *runTable) watchStop(r *run) {
-	timeout := cmp.Or(t.stopTimeout, stuckAfter)
+	limit := cmp.Or(t.stopTimeout, stuckAfter)
 	select {
 	case <-r.ended:
 		return
-	case <-time.After(timeout):
+	case <-time.After(limit):
 	}
-	t.log.Error("a handler still runs although it was cancelled", "key", r.key, "after", timeout)
+	t.log.Error("a handler still runs although it was cancelled", "key", r.key, "after", limit)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r.state < wire.RunReport_STATE_STOPPED {
@@ -321,8 +321,7 @@ func (t *runTable) nextReport() *wire.RunReport {
 func (t *runTable) extend(deadline time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// The open of a replacement can be older than the last keepalive of the stream that it replaces.
-	if !time.Now().Before(deadline) || deadline.Before(t.deadline) {
+	if !time.Now().Before(deadline) {
 		return
 	}
 	if t.expiry != nil {

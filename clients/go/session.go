@@ -32,8 +32,7 @@ type session struct {
 	drained, close chan struct{}
 	opened         atomic.Pointer[wire.SessionOpened]
 	connected      atomic.Bool
-	leader         atomic.Uint64
-	resumeWithinMs atomic.Uint64
+	resumeWithin   time.Duration
 	lastError      atomic.Value
 	// The silent streams since the last timely kept_alive.
 	replacements atomic.Int32
@@ -41,128 +40,71 @@ type session struct {
 	warning *time.Ticker
 }
 
-// An attachment opens one stream after another. A session has two only while it replaces a silent stream.
-type attachment struct {
-	cancel context.CancelFunc
-	done   chan struct{}
-	silent chan struct{}
-	// A newer attachment exists, so this one ends with its stream.
-	isReplaced atomic.Bool
-}
-
-func (a *attachment) stop() {
-	if a != nil {
-		a.cancel()
-		<-a.done
-	}
-}
-
-func (a *attachment) isRunning() bool {
-	select {
-	case <-a.done:
-		return false
-	default:
-		return true
-	}
-}
-
-// keep returns nil when the session or the context has ended.
+// keep opens one stream after another. It returns nil when the session or the context has ended.
 func (s *session) keep(ctx context.Context) error {
 	s.warning = time.NewTicker(warningInterval)
+	go s.warn(ctx)
 	if s.isUrgent() {
 		s.conn.topology.beginWait()
 		defer s.conn.topology.endWait()
 	}
-	ended := make(chan error, 1)
-	var older, newest *attachment
-	defer func() {
-		newest.stop()
-		older.stop()
-		s.conn.topology.pace.deadlines.Delete(s)
-	}()
-	newest = s.startAttachment(ctx, older, ended)
-	for {
-		select {
-		case <-s.warning.C:
-			s.Logger.Warn("no leader renews the session", "error", s.lastError.Load(), "replicas", s.conn.topology.describe())
-			continue
-		case <-newest.silent:
-		case err := <-ended:
-			return err
-		case <-ctx.Done():
-			return nil
-		}
-		s.replacements.Add(1)
-		// Two opens of a new session would fence each other.
-		if s.opened.Load() == nil || older != nil && older.isRunning() {
-			newest.stop()
-		} else {
-			older = newest
-			older.isReplaced.Store(true)
-		}
-		newest = s.startAttachment(ctx, older, ended)
-	}
-}
-
-func (s *session) startAttachment(ctx context.Context, older *attachment, ended chan<- error) *attachment {
-	ctx, cancel := context.WithCancel(ctx)
-	own := &attachment{cancel: cancel, done: make(chan struct{}), silent: make(chan struct{}, 1)}
-	go func() {
-		defer close(own.done)
-		defer cancel()
-		if isFinal, err := s.attach(ctx, own, older); isFinal {
-			select {
-			case ended <- err:
-			default:
-			}
-		}
-	}()
-	return own
-}
-
-// attach runs an attachment. A final result ends the session.
-func (s *session) attach(ctx context.Context, own, older *attachment) (isFinal bool, _ error) {
-	call := call{conn: s.conn, ctx: ctx, delayMax: min(reopenMax, s.TTL/keepaliveDivisor)}
-	streamEndedAt := time.Now()
-	for !own.isReplaced.Load() {
+	defer s.conn.topology.pace.deadlines.Delete(s)
+	call := call{conn: s.conn, ctx: ctx, delay: headStart / 2, delayMax: min(patience, s.keepalive())}
+	for leader, streamEndedAt := uint64(0), time.Now(); ; {
 		attempt, err := call.begin()
-		if err != nil {
-			return ctx.Err() == nil, err
+		if ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
 		}
 		stream := &sessionStream{session: s, route: attempt.route}
-		if node := attempt.route.node; s.leader.Swap(node) != node {
+		if attempt.route.node != leader {
 			stream.busyFor = s.pause(attempt.ctx, streamEndedAt)
 		}
-		err = stream.run(attempt.ctx, own, older)
+		err = stream.run(attempt.ctx)
 		attempt.cancel()
-		streamEndedAt = time.Now()
+		leader, streamEndedAt = attempt.route.node, time.Now()
 		call.followRedirect(stream.trailer)
 		if stream.isOpen && time.Since(attempt.began) > redial {
-			call.delay = 0
+			call.delay = headStart / 2
 		}
 		switch status.Code(err) {
 		case codes.OK, codes.InvalidArgument, codes.PermissionDenied, codes.Unimplemented:
-			return true, err
+			return err
 		case codes.Unauthenticated:
 			if s.conn.config.User == "" {
-				return true, err
+				return err
 			}
 			call.needsLogin, call.staleToken = true, attempt.token
 		}
 		s.lastError.Store(err.Error())
 		call.backOff(attempt.route, err)
 	}
-	return false, nil
+}
+
+func (s *session) warn(ctx context.Context) {
+	for {
+		select {
+		case <-s.warning.C:
+			s.Logger.Warn("no leader renews the session", "error", s.lastError.Load(), "replicas", s.conn.topology.describe())
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *session) keepalive() time.Duration {
+	return s.TTL / keepaliveDivisor
 }
 
 // isUrgent is true if the session has no time to wait until the replicas have notified all their clients of a new leader.
 func (s *session) isUrgent() bool {
-	return s.TTL/keepaliveDivisor < silence
+	return s.keepalive() < patience
 }
 
 // pause spreads the resumes at a new leader. It returns how long that leader may then still be busy with the others.
 func (s *session) pause(ctx context.Context, streamEndedAt time.Time) time.Duration {
-	window := min(time.Duration(s.resumeWithinMs.Load())*time.Millisecond, s.TTL/resumeMaxDivisor)
+	window := min(s.resumeWithin, s.keepalive())
 	earliest := min(window/2, headStart)
 	pause := earliest + rand.N(window-earliest+1)
 	if !s.conn.topology.isHurried() {
@@ -179,7 +121,7 @@ func (s *session) silenceLimit() time.Duration {
 	limit := s.TTL / streamSilenceDivisor
 	// A new session waits for the replicas' disks, and has nothing to lose.
 	if s.opened.Load() == nil {
-		return openTimeout
+		return timeout
 	}
 	if replacements := s.replacements.Load(); replacements > 0 {
 		return jitter(min(limit<<min(replacements, 2), s.TTL))

@@ -3,6 +3,7 @@ package quorate
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,6 +14,8 @@ import (
 
 // The keepalives that may await their responses: those of ten TTLs.
 const keepalivesMax = 64
+
+const runReportsPerBatch = 512
 
 // A sessionStream is one call of JoinPool.
 type sessionStream struct {
@@ -27,14 +30,16 @@ type sessionStream struct {
 	// The last message, or when a response became due after that.
 	quietSince instant
 	isOpen     bool
+	// Whether the leader has shown that it knows batches.
+	mayBatch atomic.Bool
 	// Has a signal from the leader's item_reports_wanted until the sender has seen it.
 	itemReportsWanted chan struct{}
 	// Set when the stream has failed.
 	trailer metadata.MD
 }
 
-// run returns nil if the session has ended. It stops the older attachment once the stream is open.
-func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
+// run returns nil if the session has ended.
+func (s *sessionStream) run(ctx context.Context) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -52,10 +57,11 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 	s.overdue.Reset(probeAfter + s.busyFor)
 	tasks.Go(func() {
 		if s.waitUntilLost(ctx, late) {
-			notify(own.silent)
+			s.replacements.Add(1)
+			cancel()
 		}
 	})
-	due := time.NewTimer(s.TTL / keepaliveDivisor)
+	due := time.NewTimer(s.keepalive())
 	stream, err := s.open(ctx)
 	if err != nil {
 		return err
@@ -76,8 +82,6 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 		case response.Closed != nil:
 			s.conn.topology.redirect(response.Closed.Leader)
 		case response.Opened != nil:
-			// From here on, the older stream must neither take a report nor obey an order.
-			older.stop()
 			s.isOpen = true
 			s.opened.Store(response.Opened)
 			s.renewed(response.Opened.ResumeWithinMs)
@@ -89,7 +93,7 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 			defer s.connected.Store(false)
 			tasks.Go(func() { s.send(ctx, stream, due) })
 		case response.KeptAlive != nil:
-			if took := s.renewed(response.KeptAlive.ResumeWithinMs); took < s.TTL/keepaliveDivisor {
+			if took := s.renewed(response.KeptAlive.ResumeWithinMs); took < s.keepalive() {
 				s.replacements.Store(0)
 			}
 		case response.ItemReportsWanted != nil:
@@ -97,11 +101,12 @@ func (s *sessionStream) run(ctx context.Context, own, older *attachment) error {
 		case !s.isOpen:
 			offer = response.Order
 		case response.Order != nil:
-			// The entry must stay, or a delayed RUN on the replacement would start it again.
-			if own.isReplaced.Load() && response.Order.Action == wire.RunOrder_ACTION_FORGET {
-				response.Order.Action = wire.RunOrder_ACTION_STOP
-			}
 			s.runs.obey(response.Order)
+		case response.Orders != nil:
+			s.mayBatch.Store(true)
+			for _, order := range response.Orders.Orders {
+				s.runs.obey(order)
+			}
 		case response.Drained != nil:
 			// An operator's drain does not count: it can be undone.
 			select {
@@ -133,6 +138,7 @@ func (s *sessionStream) open(ctx context.Context) (grpc.ClientStream, error) {
 	_ = stream.SendMsg(&wire.JoinPoolRequest{Open: &wire.OpenPoolSession{
 		Pool: s.Pool, Name: s.Name, TtlMs: uint64(s.TTL.Milliseconds()), Address: s.Address,
 		Capacity: s.Capacity, SessionId: s.opened.Load().GetSessionId(), Epoch: s.opened.Load().GetEpoch(),
+		TakesBatches: true,
 	}})
 	return stream, nil
 }
@@ -160,12 +166,12 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
 		s.runs.extend(deadline)
 		s.conn.topology.pace.deadlines.Store(s.session, deadline)
 	}
-	s.warning.Reset(s.TTL/keepaliveDivisor + warningInterval)
-	s.resumeWithinMs.Store(resumeWithinMs)
+	s.warning.Reset(s.keepalive() + warningInterval)
+	s.resumeWithin = time.Duration(resumeWithinMs) * time.Millisecond
 	return time.Since(sentAt)
 }
 
-// waitUntilLost returns true when the stream is silent although its connection is not, or its route drains.
+// waitUntilLost returns true when the stream is silent, although the connection for the next one is not.
 func (s *sessionStream) waitUntilLost(ctx context.Context, late <-chan struct{}) bool {
 	for {
 		select {
@@ -179,13 +185,31 @@ func (s *sessionStream) waitUntilLost(ctx context.Context, late <-chan struct{})
 			if ctx.Err() != nil || s.quietSince.get().After(since) || len(s.pending) == 0 {
 				continue
 			}
-			if s.route.link.heardAt.get().After(since) || s.route.isDraining.Load() {
+			if next, _ := s.conn.topology.currentRoute(); next != nil && next.link.heardAt.get().After(since) {
 				return true
 			}
 			s.quietSince.setNow()
 			notify(s.route.overdue)
 		}
 	}
+}
+
+// nextReports returns nil if every change has been reported.
+func (s *sessionStream) nextReports() *wire.JoinPoolRequest {
+	reports := []*wire.RunReport{s.runs.nextReport()}
+	if reports[0] == nil {
+		return nil
+	} else if !s.mayBatch.Load() {
+		return &wire.JoinPoolRequest{Report: reports[0]}
+	}
+	for len(reports) < runReportsPerBatch {
+		report := s.runs.nextReport()
+		if report == nil {
+			break
+		}
+		reports = append(reports, report)
+	}
+	return &wire.JoinPoolRequest{Reports: &wire.RunReports{Reports: reports}}
 }
 
 func (s *sessionStream) send(ctx context.Context, stream grpc.ClientStream, due *time.Timer) {
@@ -197,7 +221,7 @@ func (s *sessionStream) send(ctx context.Context, stream grpc.ClientStream, due 
 		case <-ctx.Done():
 			return
 		case <-due.C:
-			due.Reset(s.TTL / keepaliveDivisor)
+			due.Reset(s.keepalive())
 			if len(s.pending) == cap(s.pending) {
 				continue
 			}
@@ -214,7 +238,7 @@ func (s *sessionStream) send(ctx context.Context, stream grpc.ClientStream, due 
 			}
 			request.Close = &wire.Empty{}
 		case <-s.runs.changed:
-			if request.Report = s.runs.nextReport(); request.Report == nil {
+			if request = s.nextReports(); request == nil {
 				continue
 			}
 		case <-s.itemReportsWanted:

@@ -4,8 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	"quorate/clients/go/internal/wire"
 )
 
@@ -42,34 +40,36 @@ func TestOrdersKeepTheStreamAndKeepalivesNeedNoResponse(t *testing.T) {
 	equal(t, len(s.arrivals), 0)
 }
 
-func TestASilentStreamWorksUntilItsReplacementIsOpen(t *testing.T) {
+func TestASilentStreamOnAWorkingConnectionIsReplaced(t *testing.T) {
 	t.Parallel()
-	s := newScripted(t, Worker{TTL: 6 * time.Second})
-	s.at(1).fail(codes.Unavailable, "not-executed")
-	old, replacement := s.stream, s.at(1)
+	s := newScripted(t, Worker{TTL: 6 * time.Second, AllowOverlap: true})
 	s.order(wire.RunOrder_ACTION_RUN, "a")
 	equal(t, s.nextReport().Key, "a")
-	s.order(wire.RunOrder_ACTION_FORGET, "a")
-	equal(t, s.nextReport().State, wire.RunReport_STATE_STOPPED)
-
-	s.stream = replacement
+	<-s.stream.Context().Done()
+	s.stream = s.at(1)
 	equal(t, s.receive().Open.GetSessionId(), 1)
 	s.send(&wire.JoinPoolResponse{Opened: &wire.SessionOpened{SessionId: 1, Epoch: 1}})
-	equal(t, s.nextReport().Key, "a")
-	<-old.Context().Done()
-	s.awaitState(WorkerState{Connected: true})
+	equal(t, s.nextReport().State, wire.RunReport_STATE_READY)
+	equal(t, s.watches.Load(), 3)
 }
 
-func TestAReplacementOutlastsTheOldStream(t *testing.T) {
-	t.Parallel()
-	s := newScripted(t, Worker{TTL: 6 * time.Second})
-	replacement := s.at(1)
-	s.stream.respond(&wire.JoinPoolResponse{Closed: &wire.SessionClosed{}})
-	s.awaitState(WorkerState{})
-	s.stream = replacement
-	s.send(&wire.JoinPoolResponse{Opened: &wire.SessionOpened{SessionId: 1, Epoch: 1}})
-	s.awaitState(WorkerState{Connected: true})
-	equal(t, len(s.arrivals), 0)
+func TestReportsGoInBatchesOnceOrdersDo(t *testing.T) {
+	s := newScripted(t, Worker{})
+	s.order(wire.RunOrder_ACTION_STOP, "a")
+	equal(t, s.nextReport().Key, "a")
+	batch := &wire.RunOrders{}
+	for token := range uint64(2 * runReportsPerBatch) {
+		batch.Orders = append(batch.Orders, &wire.RunOrder{Action: wire.RunOrder_ACTION_STOP, Key: "b", Token: token})
+	}
+	s.send(&wire.JoinPoolResponse{Orders: batch})
+	for next := uint64(0); next < 2*runReportsPerBatch; {
+		request := s.receive()
+		equal(t, request.Report == nil && len(request.Reports.GetReports()) <= runReportsPerBatch, true)
+		for _, report := range request.Reports.GetReports() {
+			equal(t, report.Token, next)
+			next++
+		}
+	}
 }
 
 func TestASessionResumesWithinItsTTL(t *testing.T) {

@@ -11,37 +11,20 @@ import (
 
 func TestTheTimersAreThoseOfTheManual(t *testing.T) {
 	own := map[string]any{
-		"probe_after":      probeAfter,
-		"probe_pause_max":  probePauseMax,
-		"silence":          silence,
-		"one_way_limit":    oneWayLimit,
-		"witness_interval": witnessInterval,
-		"backoff_min":      backoffMin,
-		"backoff_max":      backoffMax,
-		"backoff_reset":    backoffReset,
-		"trial_pause":      trialPause,
-		"stall":            stall,
-		"stall_repeated":   stallRepeated,
-		"return_interval":  returnInterval,
-		"drain":            drainTimeout,
-		"report_interval":  reportInterval,
-		"report_timeout":   reportTimeout,
-		"redial_min":       redialMin,
-		"redial":           redial,
-		"redial_max":       redialMax,
-		"seed_wait":        seedWait,
-		"timer_slack":      timerSlack,
-		"open_timeout":     openTimeout,
-		"token_first":      tokenFirst,
-		"token_retry":      tokenRetry,
-		"password_poll":    passwordPoll,
-		"login_pause_min":  loginPauseMin,
-		"login_pause_max":  loginPauseMax,
-		"redial_hidden":    fmt.Sprint(redialHidden.Seconds(), "s"),
-		"reopen_max":       reopenMax,
-		"keepalive":        fmt.Sprint("TTL/", keepaliveDivisor),
-		"stream_silence":   fmt.Sprint("TTL/", streamSilenceDivisor),
-		"resume_max":       fmt.Sprint("TTL/", resumeMaxDivisor),
+		"probe_after":     probeAfter,
+		"patience":        patience,
+		"patience_max":    patienceMax,
+		"timeout":         timeout,
+		"timer_slack":     timerSlack,
+		"redial_min":      redialMin,
+		"redial":          redial,
+		"redial_max":      redialMax,
+		"redial_hidden":   fmt.Sprint(redialHidden.Seconds(), "s"),
+		"seed_wait":       seedWait,
+		"login_pause":     loginPause,
+		"login_pause_max": loginPauseMax,
+		"keepalive":       fmt.Sprint("TTL/", keepaliveDivisor),
+		"stream_silence":  fmt.Sprint("TTL/", streamSilenceDivisor),
 	}
 	page, err := os.ReadFile("../../docs/internals/client-protocol.md")
 	equal(t, err, nil)
@@ -68,7 +51,7 @@ func TestAStarvedClientWaitsAgainButNotForever(t *testing.T) {
 }
 
 func TestRedialsAreRareWhileAnotherReplicaResponds(t *testing.T) {
-	for responds, want := range map[bool]string{true: "[20ms 1s 2s 4s 5s 5s 5s]", false: "[20ms 40ms 80ms 160ms 320ms 640ms 1s]"} {
+	for responds, want := range map[bool]string{true: "[20ms 5s 5s 5s 5s 5s 5s]", false: "[20ms 40ms 80ms 160ms 320ms 640ms 1s]"} {
 		var delays []time.Duration
 		for delay := nextRedial(0, responds); len(delays) < 7; delay = nextRedial(delay, responds) {
 			delays = append(delays, delay)

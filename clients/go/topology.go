@@ -1,7 +1,6 @@
 package quorate
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -29,15 +28,26 @@ type route struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	link   *connection
+	// Whether another replica forwards the calls.
+	isDetour bool
 	// Signals a response that takes so long that the path needs a check.
 	overdue chan struct{}
-	// Another route has taken over, and nothing checks this one's path while its calls finish.
-	isDraining atomic.Bool
 }
 
 // expectResponse reports an overdue response, unless the timer is stopped in time.
 func (r *route) expectResponse() *time.Timer {
 	return time.AfterFunc(probeAfter, func() { notify(r.overdue) })
+}
+
+// waitUntilOverdue returns false if the route changes first.
+func (r *route) waitUntilOverdue(ctx context.Context, changed <-chan struct{}) bool {
+	select {
+	case <-r.overdue:
+		return true
+	case <-changed:
+	case <-ctx.Done():
+	}
+	return false
 }
 
 type replica struct {
@@ -47,6 +57,8 @@ type replica struct {
 	err    error
 	redial chan struct{}
 	stop   context.CancelFunc
+	// The connection that a path search has dialled to replace conn.
+	successor *connection
 }
 
 // topology keeps a connection to every replica, so that a failover needs no handshake.
@@ -66,25 +78,23 @@ type topology struct {
 	route    *route
 	// Closed and replaced when the route changes.
 	routed chan struct{}
-	// The leader as it is reached through another replica. While it responds, it has the route.
-	detour *replica
-	// Stops the leader's pathChooser.
-	stopChoosing context.CancelFunc
+	// Where the path search has reached the leader. That lasts until the connection ends, or another replica leads.
+	path *replica
+	// Ends when another replica leads.
+	leading    context.Context
+	endLeading context.CancelFunc
 	// Whether any member has ever responded at an address of its own. If not, the client waits for that only once.
 	hadDirectPath atomic.Bool
 	firstLeaderAt time.Time
 	// The seeds are addresses for operators. The members' own addresses would deny this client's calls.
 	staysAtSeeds bool
-	// Signals a new connection to a replica.
-	connected chan struct{}
-	hurry     hurry
-	pace      pace
+	hurry        hurry
+	pace         pace
 }
 
 func newTopology(seeds []string, transport credentials.TransportCredentials, options []grpc.DialOption) *topology {
 	t := &topology{seeds: seeds, transport: transport, options: options, replicas: map[string]*replica{}, routed: make(chan struct{})}
 	t.vote = newSeedVote(seeds)
-	t.connected = make(chan struct{}, 1)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -101,9 +111,9 @@ func (t *topology) close() {
 	t.watchers.Wait()
 }
 
-func (t *topology) dialer(path path) dialer {
+func (t *topology) dialer(address string) dialer {
 	options := append([]grpc.DialOption{grpc.WithTransportCredentials(t.transport)}, t.options...)
-	return dialer{path: path, options: options, lookup: net.DefaultResolver.LookupHost}
+	return dialer{address: address, options: options, lookup: net.DefaultResolver.LookupHost}
 }
 
 // currentRoute returns the route or nil, and a channel that is closed when that changes.
@@ -135,7 +145,7 @@ func (t *topology) replicaAfter(node uint64) (*grpc.ClientConn, uint64) {
 	defer t.mu.Unlock()
 	conns := map[uint64]*grpc.ClientConn{}
 	for _, r := range t.replicas {
-		if r.conn.isReporting() {
+		if r.conn != nil {
 			conns[r.node] = r.conn.ClientConn
 		}
 	}
@@ -159,8 +169,6 @@ func (t *topology) describe() string {
 	for _, address := range slices.Sorted(maps.Keys(t.replicas)) {
 		if err := t.replicas[address].err; err != nil {
 			states = append(states, fmt.Sprintf("%s: %v", address, err))
-		} else if !t.replicas[address].conn.isReporting() {
-			states = append(states, fmt.Sprintf("%s: %v", address, errNoResponse))
 		} else {
 			states = append(states, address+" has an open connection")
 		}
@@ -175,18 +183,26 @@ func (t *topology) redirect(leader *wire.LeaderHint) {
 	t.reroute()
 }
 
-// learnLeader takes the report of a connection that is not in use. It returns false for one of another cluster.
-func (t *topology) learnLeader(report *wire.Topology) bool {
-	t.mu.Lock()
-	isOwn := bytes.Equal(t.cluster, report.ClusterId)
-	t.mu.Unlock()
-	if isOwn {
+// learnLeader takes a report that is not from a connection's own topology stream.
+func (t *topology) learnLeader(report *wire.Topology) {
+	if t.isNewer(report) {
 		t.redirect(report.Leader)
 	}
-	return isOwn
 }
 
-// The callers of add, follow, choosePath, reroute, hasOtherPath and setRoute hold the lock.
+// links returns the open connections, ordered by address.
+func (t *topology) links() (links []*connection) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, address := range slices.Sorted(maps.Keys(t.replicas)) {
+		if conn := t.replicas[address].conn; conn != nil {
+			links = append(links, conn)
+		}
+	}
+	return links
+}
+
+// The callers of add, follow, onNewLeader, directLink, reroute, hasOtherPath and setRoute hold the lock.
 func (t *topology) add(address string) *replica {
 	if t.replicas[address] == nil {
 		ctx, stop := context.WithCancel(t.ctx)
@@ -202,28 +218,28 @@ func (t *topology) add(address string) *replica {
 func (t *topology) follow(leader *wire.LeaderHint) {
 	if leader.GetAddress() != "" && compareLeaders(leader, t.leader) > 0 {
 		if leader.NodeId != t.leader.GetNodeId() || leader.Address != t.leader.GetAddress() {
-			t.choosePath(leader)
+			t.onNewLeader(leader.NodeId)
 		}
 		t.leader = leader
 		if t.staysAtSeeds {
 			return
 		}
-		if r := t.add(leader.Address); !r.conn.isReporting() {
+		if r := t.add(leader.Address); r.conn == nil {
 			notify(r.redial)
 		}
 	}
 }
 
-func (t *topology) choosePath(leader *wire.LeaderHint) {
-	if t.stopChoosing != nil {
-		t.stopChoosing()
-	} else {
+func (t *topology) onNewLeader(node uint64) {
+	if t.leader == nil {
 		t.firstLeaderAt = time.Now()
+	} else {
+		t.endLeading()
 	}
-	chooser := &pathChooser{topology: t, leader: leader}
-	chooser.ctx, t.stopChoosing = context.WithCancel(t.ctx)
-	if t.ctx.Err() == nil {
-		t.watchers.Go(chooser.run)
+	ctx, cancel := context.WithCancel(t.ctx)
+	t.leading, t.endLeading, t.path = ctx, cancel, nil
+	if ctx.Err() == nil {
+		t.watchers.Go(func() { t.checkPaths(ctx, node) })
 	}
 }
 
@@ -232,31 +248,35 @@ func compareLeaders(a, b *wire.LeaderHint) int {
 	return cmp.Or(cmp.Compare(a.GetTerm(), b.GetTerm()), cmp.Compare(a.GetNodeId(), b.GetNodeId()))
 }
 
-// reroute finds the leader by its node id, because a seed may be the only address at which this client can reach it.
-func (t *topology) reroute() {
-	var found *replica
-	leads := func(r *replica) bool {
-		return r != nil && r.conn != nil && t.leader != nil && r.node == t.leader.NodeId
-	}
-	isRouted := func(r *replica) bool { return r != nil && t.route != nil && t.route.link == r.conn }
+// directLink finds the leader by its node id, because a seed may be the only address at which this client can reach it.
+func (t *topology) directLink() (link *connection) {
 	for _, r := range t.replicas {
-		if leads(r) && !isRouted(found) {
-			found = r
+		if r.conn != nil && r.node == t.leader.GetNodeId() && (link == nil || t.route != nil && t.route.link == r.conn) {
+			link = r.conn
 		}
 	}
-	if leads(t.detour) {
-		found = t.detour
-	}
-	if isRouted(found) {
-		return
+	return link
+}
+
+func (t *topology) reroute() {
+	link, isDetour := t.directLink(), false
+	if t.path != nil {
+		link, isDetour = t.path.conn, t.path.node != t.leader.NodeId
 	}
 	if t.route != nil {
+		if t.route.link == link && t.route.ctx.Err() == nil {
+			return
+		}
 		t.route.cancel()
 		t.setRoute(nil)
 	}
-	if found != nil {
-		ctx, cancel := context.WithCancel(t.ctx)
-		t.setRoute(&route{conn: found.conn.ClientConn, node: found.node, ctx: ctx, cancel: cancel, link: found.conn, overdue: make(chan struct{}, 1)})
+	if link != nil && t.ctx.Err() == nil {
+		route := &route{conn: link.ClientConn, node: t.leader.NodeId, link: link, isDetour: isDetour, overdue: make(chan struct{}, 1)}
+		route.ctx, route.cancel = context.WithCancel(t.leading)
+		t.setRoute(route)
+		if isDetour {
+			t.watchers.Go(func() { t.returnToDirectPath(route) })
+		}
 	}
 }
 
@@ -265,16 +285,22 @@ func (t *topology) setRoute(route *route) {
 	t.route, t.routed = route, make(chan struct{})
 }
 
-func (t *topology) lose(r *replica, why error) {
+// lose returns the connection's successor, if it has one.
+func (t *topology) lose(r *replica, why error) (successor *connection) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	successor, r.successor = r.successor, nil
+	if successor == nil && t.path == r {
+		t.path = nil
+	}
 	r.conn, r.err = nil, why
 	t.reroute()
+	return successor
 }
 
 // hurryIfAlone dials the other addresses if no replica is left to name the next leader.
 func (t *topology) hurryIfAlone(r *replica) {
-	if responding, _ := t.replicaAfter(0); responding != nil {
+	if len(t.links()) > 0 {
 		return
 	}
 	t.mu.Lock()
@@ -294,13 +320,14 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 		return errors.New("has not joined a cluster yet")
 	}
 	owner := soleOwner(conn.address, report.Members)
-	if conn.leader == 0 && owner != nil && owner.NodeId != report.NodeId && t.hasOtherPath(report.NodeId, r) {
+	if owner != nil && owner.NodeId != report.NodeId && t.hasOtherPath(report.NodeId, r) {
 		return fmt.Errorf("node %d responds in place of node %d", report.NodeId, owner.NodeId)
 	}
-	if r.conn != conn && conn.leader == 0 {
-		notify(t.connected)
+	if r.conn != conn && t.route == nil && !t.hadDirectPath.Load() {
+		// The search for a path starts again, with this connection.
+		t.setRoute(nil)
 	}
-	if conn.leader == 0 && owner != nil {
+	if owner != nil {
 		t.hadDirectPath.Store(true)
 	}
 	t.cluster, r.conn, r.node, r.err = report.ClusterId, conn, report.NodeId, nil
@@ -331,7 +358,7 @@ func (t *topology) apply(report *wire.Topology, conn *connection, r *replica) er
 // A replica at another member's address is kept only as the sole path to it, as through a forwarded port.
 func (t *topology) hasOtherPath(node uint64, r *replica) bool {
 	for _, other := range t.replicas {
-		if other != r && other.node == node && other.conn.isReporting() {
+		if other != r && other.node == node && other.conn != nil {
 			return true
 		}
 	}

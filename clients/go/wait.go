@@ -2,10 +2,13 @@ package quorate
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
 )
+
+const forever = time.Duration(math.MaxInt64)
 
 // sleep returns early if the context ends or wake is ready, and reports whether it did.
 func sleep(ctx context.Context, delay time.Duration, wake <-chan struct{}) (isEarly bool) {
@@ -35,7 +38,7 @@ func extendWhileStarved(delay time.Duration, wait func(time.Duration) (took time
 		if wait(delay) <= delay+timerSlack {
 			return
 		}
-		delay = silence
+		delay = patience
 	}
 }
 
@@ -54,12 +57,16 @@ func (i *instant) get() time.Time {
 	return processStart.Add(time.Duration(i.sinceStart.Load()))
 }
 
-// notify signals a channel of capacity one without blocking.
-func notify(wake chan<- struct{}) {
+// offer fills a channel of capacity one without blocking.
+func offer[T any](channel chan<- T, value T) {
 	select {
-	case wake <- struct{}{}:
+	case channel <- value:
 	default:
 	}
+}
+
+func notify(wake chan<- struct{}) {
+	offer(wake, struct{}{})
 }
 
 // jitter returns between half of the delay and all of it.

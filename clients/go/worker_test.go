@@ -175,8 +175,5 @@ func TestAWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {
 	equal(t, runs.nextReport(), nil)
 	runs.extend(time.Now().Add(time.Hour))
 	equal(t, runs.running, 1)
-	deadline := runs.deadline
-	runs.extend(time.Now().Add(time.Minute))
-	equal(t, runs.deadline, deadline)
 	equal(t, runs.stopAll(), nil)
 }

@@ -56,8 +56,8 @@ class Fake:
         self.staggers_forever = False
         # While this is set, the probes for the leader are counted and get no response.
         self.is_leader_slow, self.held_probes = False, 0
-        # Whether a forwarded topology stream fails, as it does for a dead leader.
-        self.fails_to_forward = False
+        # This many more forwarded probes fail, as they do for a dead leader.
+        self.failing_probes = 0
         # The cluster id and the node that a new topology stream reports at the address of another node.
         self.impostors = {}
         self.elect(1, 1)
@@ -70,14 +70,15 @@ class Fake:
     async def probe(self, request, context):
         if "quorate-forward" in dict(context.invocation_metadata()):
             self.replaced.add(ProbePathRequest.FromString(request).replaces)
+            if self.failing_probes:
+                self.failing_probes -= 1
+                await context.abort(Code.UNAVAILABLE, "cannot reach the leader")
             if self.is_leader_slow:
                 self.held_probes += 1
                 await asyncio.Future()
         return b""
 
     async def watch(self, node, request, context):
-        if self.fails_to_forward and "quorate-forward" in dict(context.invocation_metadata()):
-            await context.abort(Code.UNAVAILABLE, "cannot reach the leader")
         is_hurried = WatchTopologyRequest.FromString(request).hurried
         self.watches += not is_hurried
         self.hurried_watches += is_hurried
@@ -90,8 +91,6 @@ class Fake:
         members = [MemberInfo(node_id=each, client_address=address) for each, address in self.addresses.items()]
         cluster_id, node = self.impostors.get(node, (None, node))
         await context.send_initial_metadata([("quorate-connection-id", "7")])
-        # The named node serves a forwarded stream.
-        node = int(dict(context.invocation_metadata()).get("quorate-forward", node))
         while elected := self.elected:
             report = Topology(node_id=node, leader=self.leader, members=members)
             report.cluster_id = self.cluster_id if cluster_id is None else cluster_id

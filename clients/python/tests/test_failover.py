@@ -33,7 +33,7 @@ async def test_a_waiting_call_is_ahead_of_the_stagger_and_the_hurry_then_ends(fa
     assert await call == b"done"
 
     await until(lambda: fake.hurried_watches == 3)
-    channel._topology.hurry._waited_at -= 2 * timers.REPORT_TIMEOUT
+    channel._topology.hurry._waited_at -= 2 * timers.TIMEOUT
     channel._topology.hurry.update()
     await until(lambda: fake.hurried_watches == 0)
 
@@ -63,7 +63,7 @@ def test_the_wait_for_the_stagger_counts_towards_the_pause(monkeypatch, waited, 
     async def sleep(seconds):
         slept.append(seconds)
 
-    failover, topology = Failover(ttl=60), SimpleNamespace(hurry=SimpleNamespace(is_on=is_hurried))
+    failover, topology = Failover(ttl=120), SimpleNamespace(hurry=SimpleNamespace(is_on=is_hurried))
     failover.on_renewed(resume_within_ms=20_000)
     monkeypatch.setattr(asyncio, "sleep", sleep)
     monkeypatch.setattr(time, "monotonic", lambda: 100)

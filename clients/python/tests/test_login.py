@@ -79,7 +79,7 @@ def test_a_rejection_is_final_at_startup_and_without_a_file(file: Path) -> None:
 def test_only_a_built_in_login_takes_a_new_password_before_a_rejection(
     file: Path, monkeypatch: pytest.MonkeyPatch, user: str, want: list[str]
 ) -> None:
-    monkeypatch.setattr(login.timers, "PASSWORD_POLL", 0)
+    monkeypatch.setattr(login.timers, "LOGIN_PAUSE", 0)
     token, sent = Token(Login(user, password_file=file)), []
 
     async def authenticate(request: AuthenticateRequest) -> AuthenticateResponse:

@@ -2,11 +2,10 @@
 
 import asyncio
 import contextlib
-import time
 
 from fake_cluster import Fake
 
-from quorate_worker import LeaderChannel, timers
+from quorate_worker import LeaderChannel
 
 MTU = 1400
 
@@ -53,19 +52,18 @@ def test_a_call_that_stalls_at_the_leader_is_resent_through_another_replica():
     asyncio.run(run())
 
 
-def test_a_client_behind_a_load_balancer_waits_for_the_stagger_before_it_dials():
+def test_a_client_behind_a_load_balancer_does_not_dial_while_its_replica_follows_the_leader():
     async def run():
-        fake, began = Fake(), time.monotonic()
-        seed, fake.fails_to_forward = fake.addresses[3], True
+        fake = Fake()
+        seed, fake.failing_probes = fake.addresses[3], 4
         fake.addresses = dict.fromkeys(fake.addresses, "127.0.0.1:1")
         fake.elect(1, 1)
         async with asyncio.timeout(60), contextlib.AsyncExitStack() as stack:
             for server in fake.servers.values():
                 await server.start()
                 stack.push_async_callback(server.stop, None)
-            await stack.enter_async_context(LeaderChannel(seed))
-            while fake.watches < 2:
-                await asyncio.sleep(0.01)
-        assert time.monotonic() - began >= timers.ONE_WAY_LIMIT
+            channel = await stack.enter_async_context(LeaderChannel(seed))
+            assert (await channel._topology.wait_for_leader()).is_detour
+        assert (fake.failing_probes, fake.watches) == (0, 1)
 
     asyncio.run(run())

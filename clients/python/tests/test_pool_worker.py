@@ -193,30 +193,26 @@ async def test_a_slow_leader_causes_no_dial_and_no_cancel(fake, channel):
 
 
 @with_channel()
-async def test_a_silent_stream_works_until_its_replacement_is_open(fake, channel):
-    async with running_worker(channel, ttl=3) as worker:
+async def test_a_silent_stream_on_a_working_connection_is_replaced(fake, channel):
+    async with running_worker(channel, ttl=6) as worker:
         old = await Leader().open(stream := await fake.at(1))
-        replacement = await fake.at(1)
         await old.order("RUN", "a")
         assert (await old.next_report()).state == RunReport.STATE_READY
-        await old.order("FORGET", "a")
-        assert (await old.next_report()).state == RunReport.STATE_STOPPED
-        new = await Leader().open(replacement)
-        assert new.resumes == 1 and (await new.next_report()).key == "a"
         await until(stream.result.cancelled)
-        assert worker.state.connected
+        new = await Leader().accept(fake)
+        assert new.resumes == 1 and (await new.next_report()).key == "a"
+        assert worker.state.connected and fake.watches == 3
 
 
 @with_channel()
-async def test_a_replacement_outlasts_the_old_stream(fake, channel):
-    async with running_worker(channel, ttl=3) as worker:
-        await Leader().open(stream := await fake.at(1))
-        replacement = await fake.at(1)
-        await stream.respond(JoinPoolResponse(closed={"why": "WHY_LEADER_CHANGED"}).SerializeToString())
-        await until(lambda: not worker.state.connected)
-        await Leader().open(replacement)
-        await until(lambda: worker.state.connected)
-        assert fake.arrivals.empty()
+async def test_reports_go_in_batches_once_orders_do(fake, channel):
+    async with running_worker(channel, ttl=600):
+        leader = await Leader().accept(fake)
+        await leader.order("STOP", "a")
+        await leader.expect("STOPPED", "a")
+        await leader.send(orders={"orders": [RunOrder(action="ACTION_STOP", key="b", token=token) for token in range(600)]})
+        for tokens in (range(512), range(512, 600)):
+            assert [report.token for report in (await leader.receive("reports")).reports] == [*tokens]
 
 
 @with_channel()

@@ -37,7 +37,7 @@ def test_a_starved_client_waits_again_but_not_forever(monkeypatch, late_waits, e
     # Each late wait takes a second too long.
     monkeypatch.setattr(time, "monotonic", lambda: sum(waits) + min(len(waits), late_waits))
     asyncio.run(sleep_patiently(2))
-    assert waits == [2] + extensions * [timers.SILENCE]
+    assert waits == [2] + extensions * [timers.PATIENCE]
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::timers::{SILENCE, TIMER_SLACK};
+use crate::timers::{PATIENCE, TIMER_SLACK};
 
 /// A client that always lacks CPU must still leave a dead path.
 const EXTENSIONS_MAX: u32 = 4;
@@ -33,7 +33,7 @@ impl LenientDeadline {
             if self.at.elapsed() <= TIMER_SLACK || self.extensions == EXTENSIONS_MAX {
                 return;
             }
-            self.at = Instant::now() + SILENCE;
+            self.at = Instant::now() + PATIENCE;
             self.extensions += 1;
         }
     }
@@ -61,9 +61,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_late_timer_extends_a_deadline_and_at_most_four_times() {
         for (lateness, want) in [(TIMER_SLACK / 2, 1), (2 * TIMER_SLACK, 5)] {
-            let (mut deadline, mut waits) = (LenientDeadline::after(SILENCE), 0);
+            let (mut deadline, mut waits) = (LenientDeadline::after(PATIENCE), 0);
             while deadline.passed().now_or_never().is_none() && waits < 10 {
-                advance(SILENCE + lateness).await;
+                advance(PATIENCE + lateness).await;
                 waits += 1;
             }
             assert_eq!(waits, want);

@@ -16,7 +16,7 @@ use tonic::codegen::http::HeaderValue;
 use tonic::{Code, Status};
 
 use crate::credentials::Credentials;
-use crate::timers::{LOGIN_PAUSE_MAX, LOGIN_PAUSE_MIN, jittered};
+use crate::timers::{LOGIN_PAUSE, LOGIN_PAUSE_MAX, jittered};
 
 /// The delay before a call that waits for a new password is resent, and so rereads the file.
 const REREAD_AFTER_MS: u32 = 250;
@@ -135,9 +135,9 @@ impl State {
     fn on_rejected(&mut self, has_logged_in: bool) {
         self.pause = if has_logged_in {
             tracing::warn!(user = self.credentials.name, "the cluster rejects the password");
-            (self.pause * 2).clamp(LOGIN_PAUSE_MIN, LOGIN_PAUSE_MAX)
+            (self.pause * 2).clamp(LOGIN_PAUSE, LOGIN_PAUSE_MAX)
         } else {
-            LOGIN_PAUSE_MIN
+            LOGIN_PAUSE
         };
         self.paused_until = Some(Instant::now() + jittered(self.pause, entropy::random_fraction()));
     }

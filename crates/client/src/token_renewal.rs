@@ -16,7 +16,7 @@ use tonic::codegen::http::{HeaderValue, Request};
 use crate::call::{AttemptResult, Router, Target};
 use crate::credentials::Credentials;
 use crate::login::Login;
-use crate::timers::{PASSWORD_POLL, TOKEN_FIRST, TOKEN_RETRY, jittered};
+use crate::timers::{LOGIN_PAUSE, TIMEOUT, jittered};
 use crate::topology::{Topology, wait_until_closed};
 
 const RENEWALS_PER_TTL: u32 = 3;
@@ -25,12 +25,12 @@ const RENEWALS_PER_TTL: u32 = 3;
 pub(crate) async fn keep_token_fresh(topology: &Topology) {
     let Some(login) = &topology.login else { return };
     let renewing = async {
-        let mut pause = TOKEN_FIRST;
+        let mut pause = LOGIN_PAUSE;
         loop {
             sleep(jittered(pause, entropy::random_fraction())).await;
             let Some(old) = login.token() else { continue };
-            pause = pause.min(TOKEN_RETRY);
-            if let Ok(Some((new, ttl))) = timeout(TOKEN_RETRY, exchange(topology, login, &old)).await {
+            pause = pause.min(TIMEOUT);
+            if let Ok(Some((new, ttl))) = timeout(TIMEOUT, exchange(topology, login, &old)).await {
                 login.replace_token(&old, new);
                 pause = ttl / RENEWALS_PER_TTL;
             }
@@ -51,9 +51,9 @@ async fn follow_password_file(topology: &Topology, login: &Login) {
         return pending().await;
     }
     loop {
-        sleep(jittered(PASSWORD_POLL, entropy::random_fraction())).await;
+        sleep(jittered(LOGIN_PAUSE, entropy::random_fraction())).await;
         if let Some(credentials) = login.changed_credentials().await
-            && let Ok(Some(token)) = timeout(TOKEN_RETRY, request_token(topology, &credentials)).await
+            && let Ok(Some(token)) = timeout(TIMEOUT, request_token(topology, &credentials)).await
         {
             login.switch_to(credentials, token).await;
         }

@@ -76,7 +76,7 @@ func (x RunReport_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RunReport_State.Descriptor instead.
 func (RunReport_State) EnumDescriptor() ([]byte, []int) {
-	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{2, 0}
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{3, 0}
 }
 
 type JoinPoolRequest struct {
@@ -87,6 +87,7 @@ type JoinPoolRequest struct {
 	Drain         *Empty                 `protobuf:"bytes,4,opt,name=drain,proto3" json:"drain,omitempty"`
 	Close         *Empty                 `protobuf:"bytes,5,opt,name=close,proto3" json:"close,omitempty"`
 	ItemReports   *ItemReports           `protobuf:"bytes,6,opt,name=item_reports,json=itemReports,proto3" json:"item_reports,omitempty"`
+	Reports       *RunReports            `protobuf:"bytes,7,opt,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -163,6 +164,57 @@ func (x *JoinPoolRequest) GetItemReports() *ItemReports {
 	return nil
 }
 
+func (x *JoinPoolRequest) GetReports() *RunReports {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+type RunReports struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reports       []*RunReport           `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunReports) Reset() {
+	*x = RunReports{}
+	mi := &file_quorate_goclient_requests_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunReports) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunReports) ProtoMessage() {}
+
+func (x *RunReports) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_requests_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunReports.ProtoReflect.Descriptor instead.
+func (*RunReports) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RunReports) GetReports() []*RunReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
 type OpenPoolSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pool          string                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
@@ -172,13 +224,14 @@ type OpenPoolSession struct {
 	Capacity      uint64                 `protobuf:"varint,6,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	SessionId     uint64                 `protobuf:"varint,7,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
 	Epoch         uint64                 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	TakesBatches  bool                   `protobuf:"varint,9,opt,name=takes_batches,json=takesBatches,proto3" json:"takes_batches,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpenPoolSession) Reset() {
 	*x = OpenPoolSession{}
-	mi := &file_quorate_goclient_requests_proto_msgTypes[1]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -190,7 +243,7 @@ func (x *OpenPoolSession) String() string {
 func (*OpenPoolSession) ProtoMessage() {}
 
 func (x *OpenPoolSession) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_requests_proto_msgTypes[1]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -203,7 +256,7 @@ func (x *OpenPoolSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPoolSession.ProtoReflect.Descriptor instead.
 func (*OpenPoolSession) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{1}
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *OpenPoolSession) GetPool() string {
@@ -255,6 +308,13 @@ func (x *OpenPoolSession) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *OpenPoolSession) GetTakesBatches() bool {
+	if x != nil {
+		return x.TakesBatches
+	}
+	return false
+}
+
 type RunReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	State         RunReport_State        `protobuf:"varint,1,opt,name=state,proto3,enum=quorate.goclient.RunReport_State" json:"state,omitempty"`
@@ -268,7 +328,7 @@ type RunReport struct {
 
 func (x *RunReport) Reset() {
 	*x = RunReport{}
-	mi := &file_quorate_goclient_requests_proto_msgTypes[2]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -280,7 +340,7 @@ func (x *RunReport) String() string {
 func (*RunReport) ProtoMessage() {}
 
 func (x *RunReport) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_requests_proto_msgTypes[2]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -293,7 +353,7 @@ func (x *RunReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReport.ProtoReflect.Descriptor instead.
 func (*RunReport) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{2}
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RunReport) GetState() RunReport_State {
@@ -340,7 +400,7 @@ type ItemReports struct {
 
 func (x *ItemReports) Reset() {
 	*x = ItemReports{}
-	mi := &file_quorate_goclient_requests_proto_msgTypes[3]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +412,7 @@ func (x *ItemReports) String() string {
 func (*ItemReports) ProtoMessage() {}
 
 func (x *ItemReports) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_requests_proto_msgTypes[3]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +425,7 @@ func (x *ItemReports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemReports.ProtoReflect.Descriptor instead.
 func (*ItemReports) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{3}
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ItemReports) GetReports() []*ItemReport {
@@ -386,7 +446,7 @@ type ItemReport struct {
 
 func (x *ItemReport) Reset() {
 	*x = ItemReport{}
-	mi := &file_quorate_goclient_requests_proto_msgTypes[4]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -398,7 +458,7 @@ func (x *ItemReport) String() string {
 func (*ItemReport) ProtoMessage() {}
 
 func (x *ItemReport) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_requests_proto_msgTypes[4]
+	mi := &file_quorate_goclient_requests_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -411,7 +471,7 @@ func (x *ItemReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemReport.ProtoReflect.Descriptor instead.
 func (*ItemReport) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{4}
+	return file_quorate_goclient_requests_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ItemReport) GetKey() string {
@@ -439,7 +499,7 @@ var File_quorate_goclient_requests_proto protoreflect.FileDescriptor
 
 const file_quorate_goclient_requests_proto_rawDesc = "" +
 	"\n" +
-	"\x1fquorate/goclient/requests.proto\x12\x10quorate.goclient\x1a\x1equorate/goclient/cluster.proto\"\xd5\x02\n" +
+	"\x1fquorate/goclient/requests.proto\x12\x10quorate.goclient\x1a\x1equorate/goclient/cluster.proto\"\x8d\x03\n" +
 	"\x0fJoinPoolRequest\x125\n" +
 	"\x04open\x18\x01 \x01(\v2!.quorate.goclient.OpenPoolSessionR\x04open\x126\n" +
 	"\n" +
@@ -447,7 +507,11 @@ const file_quorate_goclient_requests_proto_rawDesc = "" +
 	"\x06report\x18\x03 \x01(\v2\x1b.quorate.goclient.RunReportR\x06report\x12-\n" +
 	"\x05drain\x18\x04 \x01(\v2\x17.quorate.goclient.EmptyR\x05drain\x12-\n" +
 	"\x05close\x18\x05 \x01(\v2\x17.quorate.goclient.EmptyR\x05close\x12@\n" +
-	"\fitem_reports\x18\x06 \x01(\v2\x1d.quorate.goclient.ItemReportsR\vitemReports\"\xbb\x01\n" +
+	"\fitem_reports\x18\x06 \x01(\v2\x1d.quorate.goclient.ItemReportsR\vitemReports\x126\n" +
+	"\areports\x18\a \x01(\v2\x1c.quorate.goclient.RunReportsR\areports\"C\n" +
+	"\n" +
+	"RunReports\x125\n" +
+	"\areports\x18\x01 \x03(\v2\x1b.quorate.goclient.RunReportR\areports\"\xe0\x01\n" +
 	"\x0fOpenPoolSession\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x15\n" +
@@ -456,7 +520,8 @@ const file_quorate_goclient_requests_proto_rawDesc = "" +
 	"\bcapacity\x18\x06 \x01(\x04R\bcapacity\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\a \x01(\x04R\tsessionId\x12\x14\n" +
-	"\x05epoch\x18\b \x01(\x04R\x05epoch\"\xb4\x02\n" +
+	"\x05epoch\x18\b \x01(\x04R\x05epoch\x12#\n" +
+	"\rtakes_batches\x18\t \x01(\bR\ftakesBatches\"\xb4\x02\n" +
 	"\tRunReport\x127\n" +
 	"\x05state\x18\x01 \x01(\x0e2!.quorate.goclient.RunReport.StateR\x05state\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -493,30 +558,33 @@ func file_quorate_goclient_requests_proto_rawDescGZIP() []byte {
 }
 
 var file_quorate_goclient_requests_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quorate_goclient_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_quorate_goclient_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_quorate_goclient_requests_proto_goTypes = []any{
 	(RunReport_State)(0),    // 0: quorate.goclient.RunReport.State
 	(*JoinPoolRequest)(nil), // 1: quorate.goclient.JoinPoolRequest
-	(*OpenPoolSession)(nil), // 2: quorate.goclient.OpenPoolSession
-	(*RunReport)(nil),       // 3: quorate.goclient.RunReport
-	(*ItemReports)(nil),     // 4: quorate.goclient.ItemReports
-	(*ItemReport)(nil),      // 5: quorate.goclient.ItemReport
-	(*Empty)(nil),           // 6: quorate.goclient.Empty
+	(*RunReports)(nil),      // 2: quorate.goclient.RunReports
+	(*OpenPoolSession)(nil), // 3: quorate.goclient.OpenPoolSession
+	(*RunReport)(nil),       // 4: quorate.goclient.RunReport
+	(*ItemReports)(nil),     // 5: quorate.goclient.ItemReports
+	(*ItemReport)(nil),      // 6: quorate.goclient.ItemReport
+	(*Empty)(nil),           // 7: quorate.goclient.Empty
 }
 var file_quorate_goclient_requests_proto_depIdxs = []int32{
-	2, // 0: quorate.goclient.JoinPoolRequest.open:type_name -> quorate.goclient.OpenPoolSession
-	6, // 1: quorate.goclient.JoinPoolRequest.keep_alive:type_name -> quorate.goclient.Empty
-	3, // 2: quorate.goclient.JoinPoolRequest.report:type_name -> quorate.goclient.RunReport
-	6, // 3: quorate.goclient.JoinPoolRequest.drain:type_name -> quorate.goclient.Empty
-	6, // 4: quorate.goclient.JoinPoolRequest.close:type_name -> quorate.goclient.Empty
-	4, // 5: quorate.goclient.JoinPoolRequest.item_reports:type_name -> quorate.goclient.ItemReports
-	0, // 6: quorate.goclient.RunReport.state:type_name -> quorate.goclient.RunReport.State
-	5, // 7: quorate.goclient.ItemReports.reports:type_name -> quorate.goclient.ItemReport
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	3,  // 0: quorate.goclient.JoinPoolRequest.open:type_name -> quorate.goclient.OpenPoolSession
+	7,  // 1: quorate.goclient.JoinPoolRequest.keep_alive:type_name -> quorate.goclient.Empty
+	4,  // 2: quorate.goclient.JoinPoolRequest.report:type_name -> quorate.goclient.RunReport
+	7,  // 3: quorate.goclient.JoinPoolRequest.drain:type_name -> quorate.goclient.Empty
+	7,  // 4: quorate.goclient.JoinPoolRequest.close:type_name -> quorate.goclient.Empty
+	5,  // 5: quorate.goclient.JoinPoolRequest.item_reports:type_name -> quorate.goclient.ItemReports
+	2,  // 6: quorate.goclient.JoinPoolRequest.reports:type_name -> quorate.goclient.RunReports
+	4,  // 7: quorate.goclient.RunReports.reports:type_name -> quorate.goclient.RunReport
+	0,  // 8: quorate.goclient.RunReport.state:type_name -> quorate.goclient.RunReport.State
+	6,  // 9: quorate.goclient.ItemReports.reports:type_name -> quorate.goclient.ItemReport
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_quorate_goclient_requests_proto_init() }
@@ -525,14 +593,14 @@ func file_quorate_goclient_requests_proto_init() {
 		return
 	}
 	file_quorate_goclient_cluster_proto_init()
-	file_quorate_goclient_requests_proto_msgTypes[2].OneofWrappers = []any{}
+	file_quorate_goclient_requests_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorate_goclient_requests_proto_rawDesc), len(file_quorate_goclient_requests_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

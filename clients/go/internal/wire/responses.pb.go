@@ -73,7 +73,7 @@ func (x RunOrder_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RunOrder_Action.Descriptor instead.
 func (RunOrder_Action) EnumDescriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{3, 0}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{4, 0}
 }
 
 type SessionClosed_Why int32
@@ -125,7 +125,7 @@ func (x SessionClosed_Why) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SessionClosed_Why.Descriptor instead.
 func (SessionClosed_Why) EnumDescriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{4, 0}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{5, 0}
 }
 
 type CopyOrder_Action int32
@@ -174,7 +174,7 @@ func (x CopyOrder_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CopyOrder_Action.Descriptor instead.
 func (CopyOrder_Action) EnumDescriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{5, 0}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type JoinPoolResponse struct {
@@ -185,6 +185,7 @@ type JoinPoolResponse struct {
 	Drained           *Empty                 `protobuf:"bytes,4,opt,name=drained,proto3" json:"drained,omitempty"`
 	Closed            *SessionClosed         `protobuf:"bytes,5,opt,name=closed,proto3" json:"closed,omitempty"`
 	ItemReportsWanted *Empty                 `protobuf:"bytes,6,opt,name=item_reports_wanted,json=itemReportsWanted,proto3" json:"item_reports_wanted,omitempty"`
+	Orders            *RunOrders             `protobuf:"bytes,7,opt,name=orders,proto3" json:"orders,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -261,6 +262,57 @@ func (x *JoinPoolResponse) GetItemReportsWanted() *Empty {
 	return nil
 }
 
+func (x *JoinPoolResponse) GetOrders() *RunOrders {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+type RunOrders struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Orders        []*RunOrder            `protobuf:"bytes,1,rep,name=orders,proto3" json:"orders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunOrders) Reset() {
+	*x = RunOrders{}
+	mi := &file_quorate_goclient_responses_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunOrders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunOrders) ProtoMessage() {}
+
+func (x *RunOrders) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_responses_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunOrders.ProtoReflect.Descriptor instead.
+func (*RunOrders) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RunOrders) GetOrders() []*RunOrder {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
 type SessionOpened struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	SessionId      uint64                 `protobuf:"varint,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
@@ -272,7 +324,7 @@ type SessionOpened struct {
 
 func (x *SessionOpened) Reset() {
 	*x = SessionOpened{}
-	mi := &file_quorate_goclient_responses_proto_msgTypes[1]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -284,7 +336,7 @@ func (x *SessionOpened) String() string {
 func (*SessionOpened) ProtoMessage() {}
 
 func (x *SessionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_responses_proto_msgTypes[1]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -297,7 +349,7 @@ func (x *SessionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpened.ProtoReflect.Descriptor instead.
 func (*SessionOpened) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{1}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SessionOpened) GetSessionId() uint64 {
@@ -330,7 +382,7 @@ type KeptAlive struct {
 
 func (x *KeptAlive) Reset() {
 	*x = KeptAlive{}
-	mi := &file_quorate_goclient_responses_proto_msgTypes[2]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -342,7 +394,7 @@ func (x *KeptAlive) String() string {
 func (*KeptAlive) ProtoMessage() {}
 
 func (x *KeptAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_responses_proto_msgTypes[2]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -355,7 +407,7 @@ func (x *KeptAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAlive.ProtoReflect.Descriptor instead.
 func (*KeptAlive) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{2}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *KeptAlive) GetResumeWithinMs() uint64 {
@@ -379,7 +431,7 @@ type RunOrder struct {
 
 func (x *RunOrder) Reset() {
 	*x = RunOrder{}
-	mi := &file_quorate_goclient_responses_proto_msgTypes[3]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +443,7 @@ func (x *RunOrder) String() string {
 func (*RunOrder) ProtoMessage() {}
 
 func (x *RunOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_responses_proto_msgTypes[3]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +456,7 @@ func (x *RunOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunOrder.ProtoReflect.Descriptor instead.
 func (*RunOrder) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{3}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RunOrder) GetAction() RunOrder_Action {
@@ -459,7 +511,7 @@ type SessionClosed struct {
 
 func (x *SessionClosed) Reset() {
 	*x = SessionClosed{}
-	mi := &file_quorate_goclient_responses_proto_msgTypes[4]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +523,7 @@ func (x *SessionClosed) String() string {
 func (*SessionClosed) ProtoMessage() {}
 
 func (x *SessionClosed) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_responses_proto_msgTypes[4]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +536,7 @@ func (x *SessionClosed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionClosed.ProtoReflect.Descriptor instead.
 func (*SessionClosed) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{4}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SessionClosed) GetWhy() SessionClosed_Why {
@@ -512,7 +564,7 @@ type CopyOrder struct {
 
 func (x *CopyOrder) Reset() {
 	*x = CopyOrder{}
-	mi := &file_quorate_goclient_responses_proto_msgTypes[5]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +576,7 @@ func (x *CopyOrder) String() string {
 func (*CopyOrder) ProtoMessage() {}
 
 func (x *CopyOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_quorate_goclient_responses_proto_msgTypes[5]
+	mi := &file_quorate_goclient_responses_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,7 +589,7 @@ func (x *CopyOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyOrder.ProtoReflect.Descriptor instead.
 func (*CopyOrder) Descriptor() ([]byte, []int) {
-	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{5}
+	return file_quorate_goclient_responses_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CopyOrder) GetAction() CopyOrder_Action {
@@ -565,7 +617,7 @@ var File_quorate_goclient_responses_proto protoreflect.FileDescriptor
 
 const file_quorate_goclient_responses_proto_rawDesc = "" +
 	"\n" +
-	" quorate/goclient/responses.proto\x12\x10quorate.goclient\x1a\x1equorate/goclient/cluster.proto\"\xee\x02\n" +
+	" quorate/goclient/responses.proto\x12\x10quorate.goclient\x1a\x1equorate/goclient/cluster.proto\"\xa3\x03\n" +
 	"\x10JoinPoolResponse\x127\n" +
 	"\x06opened\x18\x01 \x01(\v2\x1f.quorate.goclient.SessionOpenedR\x06opened\x12:\n" +
 	"\n" +
@@ -573,7 +625,10 @@ const file_quorate_goclient_responses_proto_rawDesc = "" +
 	"\x05order\x18\x03 \x01(\v2\x1a.quorate.goclient.RunOrderR\x05order\x121\n" +
 	"\adrained\x18\x04 \x01(\v2\x17.quorate.goclient.EmptyR\adrained\x127\n" +
 	"\x06closed\x18\x05 \x01(\v2\x1f.quorate.goclient.SessionClosedR\x06closed\x12G\n" +
-	"\x13item_reports_wanted\x18\x06 \x01(\v2\x17.quorate.goclient.EmptyR\x11itemReportsWanted\"n\n" +
+	"\x13item_reports_wanted\x18\x06 \x01(\v2\x17.quorate.goclient.EmptyR\x11itemReportsWanted\x123\n" +
+	"\x06orders\x18\a \x01(\v2\x1b.quorate.goclient.RunOrdersR\x06orders\"?\n" +
+	"\tRunOrders\x122\n" +
+	"\x06orders\x18\x01 \x03(\v2\x1a.quorate.goclient.RunOrderR\x06orders\"n\n" +
 	"\rSessionOpened\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\x04R\tsessionId\x12\x14\n" +
@@ -627,36 +682,39 @@ func file_quorate_goclient_responses_proto_rawDescGZIP() []byte {
 }
 
 var file_quorate_goclient_responses_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_quorate_goclient_responses_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_quorate_goclient_responses_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_quorate_goclient_responses_proto_goTypes = []any{
 	(RunOrder_Action)(0),     // 0: quorate.goclient.RunOrder.Action
 	(SessionClosed_Why)(0),   // 1: quorate.goclient.SessionClosed.Why
 	(CopyOrder_Action)(0),    // 2: quorate.goclient.CopyOrder.Action
 	(*JoinPoolResponse)(nil), // 3: quorate.goclient.JoinPoolResponse
-	(*SessionOpened)(nil),    // 4: quorate.goclient.SessionOpened
-	(*KeptAlive)(nil),        // 5: quorate.goclient.KeptAlive
-	(*RunOrder)(nil),         // 6: quorate.goclient.RunOrder
-	(*SessionClosed)(nil),    // 7: quorate.goclient.SessionClosed
-	(*CopyOrder)(nil),        // 8: quorate.goclient.CopyOrder
-	(*Empty)(nil),            // 9: quorate.goclient.Empty
-	(*LeaderHint)(nil),       // 10: quorate.goclient.LeaderHint
+	(*RunOrders)(nil),        // 4: quorate.goclient.RunOrders
+	(*SessionOpened)(nil),    // 5: quorate.goclient.SessionOpened
+	(*KeptAlive)(nil),        // 6: quorate.goclient.KeptAlive
+	(*RunOrder)(nil),         // 7: quorate.goclient.RunOrder
+	(*SessionClosed)(nil),    // 8: quorate.goclient.SessionClosed
+	(*CopyOrder)(nil),        // 9: quorate.goclient.CopyOrder
+	(*Empty)(nil),            // 10: quorate.goclient.Empty
+	(*LeaderHint)(nil),       // 11: quorate.goclient.LeaderHint
 }
 var file_quorate_goclient_responses_proto_depIdxs = []int32{
-	4,  // 0: quorate.goclient.JoinPoolResponse.opened:type_name -> quorate.goclient.SessionOpened
-	5,  // 1: quorate.goclient.JoinPoolResponse.kept_alive:type_name -> quorate.goclient.KeptAlive
-	6,  // 2: quorate.goclient.JoinPoolResponse.order:type_name -> quorate.goclient.RunOrder
-	9,  // 3: quorate.goclient.JoinPoolResponse.drained:type_name -> quorate.goclient.Empty
-	7,  // 4: quorate.goclient.JoinPoolResponse.closed:type_name -> quorate.goclient.SessionClosed
-	9,  // 5: quorate.goclient.JoinPoolResponse.item_reports_wanted:type_name -> quorate.goclient.Empty
-	0,  // 6: quorate.goclient.RunOrder.action:type_name -> quorate.goclient.RunOrder.Action
-	1,  // 7: quorate.goclient.SessionClosed.why:type_name -> quorate.goclient.SessionClosed.Why
-	10, // 8: quorate.goclient.SessionClosed.leader:type_name -> quorate.goclient.LeaderHint
-	2,  // 9: quorate.goclient.CopyOrder.action:type_name -> quorate.goclient.CopyOrder.Action
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	5,  // 0: quorate.goclient.JoinPoolResponse.opened:type_name -> quorate.goclient.SessionOpened
+	6,  // 1: quorate.goclient.JoinPoolResponse.kept_alive:type_name -> quorate.goclient.KeptAlive
+	7,  // 2: quorate.goclient.JoinPoolResponse.order:type_name -> quorate.goclient.RunOrder
+	10, // 3: quorate.goclient.JoinPoolResponse.drained:type_name -> quorate.goclient.Empty
+	8,  // 4: quorate.goclient.JoinPoolResponse.closed:type_name -> quorate.goclient.SessionClosed
+	10, // 5: quorate.goclient.JoinPoolResponse.item_reports_wanted:type_name -> quorate.goclient.Empty
+	4,  // 6: quorate.goclient.JoinPoolResponse.orders:type_name -> quorate.goclient.RunOrders
+	7,  // 7: quorate.goclient.RunOrders.orders:type_name -> quorate.goclient.RunOrder
+	0,  // 8: quorate.goclient.RunOrder.action:type_name -> quorate.goclient.RunOrder.Action
+	1,  // 9: quorate.goclient.SessionClosed.why:type_name -> quorate.goclient.SessionClosed.Why
+	11, // 10: quorate.goclient.SessionClosed.leader:type_name -> quorate.goclient.LeaderHint
+	2,  // 11: quorate.goclient.CopyOrder.action:type_name -> quorate.goclient.CopyOrder.Action
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_quorate_goclient_responses_proto_init() }
@@ -671,7 +729,7 @@ func file_quorate_goclient_responses_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorate_goclient_responses_proto_rawDesc), len(file_quorate_goclient_responses_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -18,6 +18,8 @@ from .waiting import jitter, wait_at_most
 # The server keeps a stored response for longer than this.
 RESEND_SECONDS = 60.0
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.002, 0.1
+# The streams of a whole fleet fail together.
+REOPEN_SECONDS_MIN = 0.05
 FINAL_CODES = {
     StatusCode.INVALID_ARGUMENT,
     StatusCode.OUT_OF_RANGE,
@@ -41,9 +43,10 @@ class Attempts:
         # Set by the first attempt whose outcome is unknown.
         self._resend_until: float | None = None
         self._delay = self._failed_at = 0.0
-        self._is_session, self._delay_max = bool(session_ttl), RETRY_SECONDS_MAX
+        self._is_session, self._delay_min, self._delay_max = bool(session_ttl), RETRY_SECONDS_MIN, RETRY_SECONDS_MAX
         if session_ttl:
-            self._delay_max = min(timers.REOPEN_MAX, session_ttl / timers.KEEPALIVE_DIVISOR)
+            self._delay_min = REOPEN_SECONDS_MIN
+            self._delay_max = min(timers.PATIENCE, session_ttl / timers.KEEPALIVE_DIVISOR)
         self._last_error = ""
 
     async def call[Result](self, attempt: Attempt[Result], deadline: float | None, repeatable: bool) -> Result:
@@ -154,10 +157,13 @@ class Attempts:
             self.needs_login |= error.code() == StatusCode.UNAUTHENTICATED
             node_id, term = (int(trailer(error, name) or 0) for name in ("leader-id", "leader-term"))
             self._topology.follow(LeaderHint(node_id=node_id, address=trailer(error, "leader-address"), term=term))
-        # A stream that has lasted is resumed at once.
+        if failed.is_detour:
+            # A replica that cannot forward fails calls at once, so none becomes overdue.
+            failed.overdue.set()
+        # A stream that has lasted is resumed soon.
         now = asyncio.get_running_loop().time()
         if now - self._failed_at > timers.REDIAL:
             self._delay = 0
         self._failed_at = now
-        self._delay = min(max(2 * self._delay, RETRY_SECONDS_MIN), self._delay_max)
+        self._delay = min(max(2 * self._delay, self._delay_min), self._delay_max)
         await wait_at_most(failed.ended, jitter(self._delay))

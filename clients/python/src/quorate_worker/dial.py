@@ -1,8 +1,9 @@
 """Opens a connection to one address, up to the replica's first response."""
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import grpc
@@ -11,10 +12,9 @@ from quorate.v1.cluster_pb2_grpc import ClusterStub
 from quorate.v1.path_pb2 import ProbePathRequest
 from quorate.v1.path_pb2_grpc import PathsStub
 
-from . import timers
 from .config import Tls
 from .errors import if_closed_raise
-from .headers import dialled, of_process
+from .headers import dialled, of_process, to_node
 
 # An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
 # may have a new address.
@@ -23,10 +23,8 @@ ATTEMPT_INTERVAL_SECONDS, ATTEMPTS = 5, 4
 RESPONSE_BYTES_MAX = 64 << 20
 Options = Sequence[tuple[str, int | str]]
 FAILURES = (grpc.aio.AioRpcError, OSError, ValueError)
-
-
-class ReplicaStopping(ConnectionError):
-    """The replica has ended its topology stream in good order."""
+# More than a jumbo frame.
+_PADDING = bytes(10_000)
 
 
 @dataclass(eq=False)
@@ -36,50 +34,51 @@ class Connection:
     first_report: Topology
     # The replica's id for the connection.
     id: int = 0
-    # The address that was dialed, whether that avoided the web proxy, and whether another replica is on the path.
+    # The address that was dialed, and whether that avoided the web proxy.
     address: str = ""
     direct: bool = False
-    is_detour: bool = False
-    # The channel belongs to another connection.
-    shared: bool = False
-    # The times of the last report, and of the last message of any call.
-    reported_at: float = field(default_factory=time.monotonic)
+    # The time of the last message of any call.
     heard_at: float = field(default_factory=time.monotonic)
     # Whether this is the replica's address for operators.
     is_operator_port: bool = False
-    last_report: Topology = field(init=False)
-
-    def __post_init__(self) -> None:
-        self.last_report = self.first_report
-
-    @property
-    def is_reporting(self) -> bool:
-        return time.monotonic() - self.reported_at < timers.REPORT_TIMEOUT
+    # The connection that a path search has dialled to replace this one.
+    successor: Connection | None = None
 
     def on_message(self) -> None:
         self.heard_at = time.monotonic()
 
     async def next_report(self) -> Topology:
         with if_closed_raise(ConnectionError):
-            self.last_report = await _read_report(self.reports)
-        self.reported_at = self.heard_at = time.monotonic()
-        return self.last_report
+            report = await _read_report(self.reports)
+        self.on_message()
+        return report
 
-    async def probe(self, request: ProbePathRequest, *metadata: tuple[str, str]) -> None:
-        with if_closed_raise(ConnectionError):
-            await PathsStub(self.channel).Probe(request, metadata=metadata)
+    async def read_hurried_reports(self, use: Callable[[Topology], None]) -> None:
+        """Ignores a failure, which the connection's own stream reports."""
+        with contextlib.suppress(*FAILURES), if_closed_raise(ConnectionError):
+            reports = ClusterStub(self.channel).WatchTopology(WatchTopologyRequest(hurried=True))
+            try:
+                while True:
+                    use(await _read_report(reports))
+            finally:
+                reports.cancel()
 
-    async def responds(self, *metadata: tuple[str, str]) -> bool:
-        try:
-            await self.probe(ProbePathRequest(), *metadata)
-        except FAILURES:
-            return False
-        return True
+    async def reaches(self, node_id: int, request: ProbePathRequest | None = None) -> bool:
+        with contextlib.suppress(*FAILURES), if_closed_raise(ConnectionError):
+            await PathsStub(self.channel).Probe(request or ProbePathRequest(), metadata=[to_node(node_id)])
+            return True
+        return False
+
+    async def carries_large_packets(self, node_id: int, replaces: Connection | None = None) -> bool:
+        return await self.reaches(node_id, ProbePathRequest(padding=_PADDING, replaces=replaces.id if replaces else 0))
+
+    def disconnect(self) -> None:
+        """The reader of the reports then ends the route, and closes the connection."""
+        self.reports.cancel()
 
     async def close(self) -> None:
-        self.reports.cancel()
-        if not self.shared:
-            await self.channel.close()
+        self.disconnect()
+        await self.channel.close()
 
 
 class Dialer:
@@ -94,7 +93,7 @@ class Dialer:
         try:
             for _ in range(ATTEMPTS):
                 channel = self._channel()
-                attempts[asyncio.create_task(open_watch(channel, dialled(self.address)))] = channel, self.direct
+                attempts[asyncio.create_task(_open_watch(channel, self.address))] = channel, self.direct
                 self.direct = not self.direct
                 done, _ = await asyncio.wait(attempts, timeout=ATTEMPT_INTERVAL_SECONDS, return_when="FIRST_COMPLETED")
                 for attempt in done:
@@ -122,9 +121,9 @@ class Dialer:
         return grpc.aio.insecure_channel(self.address, options)
 
 
-async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str | bytes]) -> Connection:
+async def _open_watch(channel: grpc.aio.Channel, address: str) -> Connection:
     with if_closed_raise(ConnectionError):
-        reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(), metadata=(of_process(), *metadata))
+        reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(), metadata=(of_process(), dialled(address)))
         first_report = await _read_report(reports)
         headers = await reports.initial_metadata()
     connection_id = int(headers.get("quorate-connection-id") or 0)
@@ -135,5 +134,5 @@ async def open_watch(channel: grpc.aio.Channel, *metadata: tuple[str, str | byte
 async def _read_report(reports: grpc.aio.UnaryStreamCall[WatchTopologyRequest, Topology]) -> Topology:
     report = await reports.read()
     if not isinstance(report, Topology):
-        raise ReplicaStopping("closed the stream")
+        raise ConnectionError("closed the stream")
     return report

@@ -14,8 +14,8 @@ HEAD_START_SECONDS = 0.05
 class Failover:
     def __init__(self, ttl: float) -> None:
         # Whether the session has no time to wait until the replicas have notified all their clients of a new leader.
-        self.is_urgent = ttl / timers.KEEPALIVE_DIVISOR < timers.SILENCE
-        self._window_max = ttl / timers.RESUME_MAX_DIVISOR
+        self.is_urgent = ttl / timers.KEEPALIVE_DIVISOR < timers.PATIENCE
+        self._window_max = ttl / timers.KEEPALIVE_DIVISOR
         self._window = self._stream_ended_at = 0.0
         self._leader_id = 0
 

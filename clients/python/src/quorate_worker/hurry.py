@@ -6,12 +6,10 @@ import math
 import time
 from collections.abc import Callable, Iterator
 
-from quorate.v1.cluster_pb2 import Topology, WatchTopologyRequest
-from quorate.v1.cluster_pb2_grpc import ClusterStub
+from quorate.v1.cluster_pb2 import Topology
 
 from . import timers
-from .dial import FAILURES, Connection
-from .errors import if_closed_raise
+from .dial import Connection
 
 
 class Hurry:
@@ -36,12 +34,12 @@ class Hurry:
 
     def update(self) -> None:
         """Runs for each report, so it needs no timer."""
-        self.is_on = self._waiters > 0 or time.monotonic() - self._waited_at <= timers.REPORT_TIMEOUT
+        self.is_on = self._waiters > 0 or time.monotonic() - self._waited_at <= timers.TIMEOUT
         if not self.is_on:
             self.cancel()
             return
         for connection in self._connections():
-            if not connection.shared and connection not in self._streams:
+            if connection not in self._streams:
                 self._start(connection)
 
     def cancel(self) -> list[asyncio.Task[None]]:
@@ -51,15 +49,5 @@ class Hurry:
         return list(self._streams.values())
 
     def _start(self, connection: Connection) -> None:
-        stream = self._streams[connection] = asyncio.create_task(self._watch(connection))
+        stream = self._streams[connection] = asyncio.create_task(connection.read_hurried_reports(self._learn_leader))
         stream.add_done_callback(lambda _: self._streams.pop(connection))
-
-    async def _watch(self, connection: Connection) -> None:
-        # The connection's own stream reports any failure.
-        with contextlib.suppress(*FAILURES), if_closed_raise(ConnectionError):
-            reports = ClusterStub(connection.channel).WatchTopology(WatchTopologyRequest(hurried=True))
-            try:
-                while isinstance(report := await reports.read(), Topology):
-                    self._learn_leader(report)
-            finally:
-                reports.cancel()

@@ -83,8 +83,8 @@ class Token:
         """The pause does not grow at startup, where a program may be waiting for its user to be added."""
         if self._has_logged_in:
             log.warning("the cluster rejects the password of %r", self._login.user)
-            self._pause = min(max(2 * self._pause, timers.LOGIN_PAUSE_MIN), timers.LOGIN_PAUSE_MAX)
-        self._paused_until = time.monotonic() + jitter(max(self._pause, timers.LOGIN_PAUSE_MIN))
+            self._pause = min(max(2 * self._pause, timers.LOGIN_PAUSE), timers.LOGIN_PAUSE_MAX)
+        self._paused_until = time.monotonic() + jitter(max(self._pause, timers.LOGIN_PAUSE))
 
     async def keep_fresh(self, topology: Topology) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -96,22 +96,22 @@ class Token:
     async def _follow_password_file(self, topology: Topology) -> None:
         """Replaces the token before a rotation of the secret revokes it. A rejected password changes nothing."""
         while True:
-            await asyncio.sleep(jitter(timers.PASSWORD_POLL))
+            await asyncio.sleep(jitter(timers.LOGIN_PAUSE))
             if self.value and (password := self._read_password()) != self._password:
                 route = await topology.wait_for_leader()
                 with contextlib.suppress(grpc.aio.AioRpcError, TimeoutError):
-                    async with asyncio.timeout(timers.TOKEN_RETRY), route.guard():
+                    async with asyncio.timeout(timers.TIMEOUT), route.guard():
                         token = await self._request_token(route.channel, password)
                     async with self._renewing:
                         self.value, self._password, self._paused_until, self._pause = token, password, None, 0
 
     async def _keep_exchanging(self, topology: Topology) -> None:
         """Exchanges the token before it expires. A use extends it only at one replica, and not at the next leader."""
-        pause: float = timers.TOKEN_FIRST
+        pause: float = timers.LOGIN_PAUSE
         while True:
             await asyncio.sleep(jitter(pause))
             if old := self.value:
-                pause = await self._exchange(topology, old) or min(pause, timers.TOKEN_RETRY)
+                pause = await self._exchange(topology, old) or min(pause, timers.TIMEOUT)
 
     async def _exchange(self, topology: Topology, old: str) -> float | None:
         """Returns the pause before the next exchange, unless this one has failed."""
@@ -119,12 +119,12 @@ class Token:
         # The response has only trailers.
         renew: grpc.aio.UnaryStreamMultiCallable[bytes, bytes]
         renew = route.channel.unary_stream("/quorate.proxy.v1.Proxy/RenewToken")
-        call = renew(b"", metadata=(("token", old),), timeout=timers.TOKEN_RETRY)
+        call = renew(b"", metadata=(("token", old),), timeout=timers.TIMEOUT)
         trailers = await call.trailing_metadata()
         if await call.code() == StatusCode.UNAUTHENTICATED:
             # The password has changed. If this login fails, the next exchange repeats it.
             with contextlib.suppress(grpc.aio.AioRpcError, TimeoutError):
-                async with asyncio.timeout(timers.TOKEN_RETRY), route.guard():
+                async with asyncio.timeout(timers.TIMEOUT), route.guard():
                     await self.renew(route.channel, old)
         if not trailers.get_all("quorate-token"):
             return None

@@ -3,13 +3,20 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 
 import grpc
-from quorate.v1.pool_pb2 import DrainPoolSession, JoinPoolRequest, OpenPoolSession, RunOrder, RunReport
+from quorate.v1.pool_pb2 import (
+    DrainPoolSession,
+    JoinPoolRequest,
+    JoinPoolResponse,
+    OpenPoolSession,
+    RunReport,
+    RunReports,
+)
 from quorate.v1.pool_pb2_grpc import PoolsStub
-from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed, SessionOpened
+from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 
 from . import timers
 from .attempts import FINAL_CODES, Headers
@@ -21,12 +28,13 @@ from .headers import of_process
 from .renewals import Renewals
 from .runs import ItemHandler, RunTable
 from .topology import Route, Topology
-from .waiting import first_of, jitter
+from .waiting import jitter, until
 
 log = logging.getLogger(__name__)
 # gRPC takes several turns of the event loop to read one message. A worker that reads this many in a second
 # gets its renewals in time.
 READS_PER_SECOND_MIN = 10
+REPORTS_PER_BATCH = 512
 
 
 class Outbox:
@@ -38,15 +46,19 @@ class Outbox:
         self._window, self._orders_read, self._last_receipt = window, 0, 0
         self.changed = asyncio.Event()
         self.opened = self.ended = self._keepalive_due = self._item_reports_wanted = False
-        self.confirmation: RunReport | None = None
+        # What the leader has sent before `opened`, and the report that confirms it.
+        self.digest: int | None = None
+        self._confirmation: RunReport | None = None
+        # Whether the leader has shown that it knows batches.
+        self.may_batch = False
 
     async def requests(self, opening: JoinPoolRequest, renewals: Renewals) -> AsyncIterator[JoinPoolRequest]:
         self._schedule_keepalive()
         yield opening
         leaving_sent = 0
         while not self.ended:
-            if confirmation := self.confirmation:
-                self.confirmation = None
+            if confirmation := self._confirmation:
+                self._confirmation = None
                 yield JoinPoolRequest(report=confirmation)
             # A report follows if there is one: two keepalives in a row tell the leader that it has all reports.
             if self.opened and self._keepalive_due:
@@ -67,11 +79,17 @@ class Outbox:
             if self.opened and self._item_reports_wanted and (batch := self._runs.item_reports.next_batch()):
                 self._item_reports_wanted = False
                 yield JoinPoolRequest(item_reports=batch)
-            if self.opened and (report := self._runs.next_report()):
+            if self.opened and self.may_batch and (reports := self._next_reports()):
+                yield JoinPoolRequest(reports=RunReports(reports=reports))
+            elif self.opened and (report := self._runs.next_report()):
                 yield JoinPoolRequest(report=report)
             else:
                 await self.changed.wait()
                 self.changed.clear()
+
+    def on_opened(self) -> None:
+        self.opened, self._confirmation = True, self._runs.report_all(self.digest)
+        self.changed.set()
 
     def end(self) -> None:
         self.opened, self.ended = False, True
@@ -86,6 +104,9 @@ class Outbox:
         self._item_reports_wanted = True
         self.changed.set()
 
+    def _next_reports(self) -> list[RunReport]:
+        return [*filter(None, islice(iter(self._runs.next_report, None), REPORTS_PER_BATCH))]
+
     def _is_receipt_due(self) -> bool:
         return 0 < self._window // 2 <= self._orders_read - self._last_receipt
 
@@ -96,17 +117,6 @@ class Outbox:
     def _on_keepalive_due(self) -> None:
         self._keepalive_due = True
         self.changed.set()
-
-
-@dataclass
-class Attachment:
-    """Opens one stream after another. A session has two only while it replaces a silent stream."""
-
-    # The task of the attachment that this one replaces.
-    older: asyncio.Task[bool] | None
-    silent: asyncio.Future[None] = field(default_factory=asyncio.Future)
-    # A newer attachment exists, so this one ends with its stream.
-    is_replaced: bool = False
 
 
 class PoolSession:
@@ -127,6 +137,7 @@ class PoolSession:
             self._headers += (("quorate-zone-bin", zone.encode()),)
         self.drained: asyncio.Future[None] = asyncio.Future()
         self._opening = JoinPoolRequest(open=opening)
+        self._opening.open.takes_batches = True
         # That of the last stream that has opened.
         self._outbox: Outbox | None = None
         # `drain` and `close`, which every later stream repeats.
@@ -154,37 +165,10 @@ class PoolSession:
 
     async def keep(self, channel: LeaderChannel) -> None:
         """Returns when the session has ended."""
-        tasks: set[asyncio.Task[bool]] = set()
-        older = None
-        try:
-            while True:
-                attachment = Attachment(older)
-                attach = partial(self._attach, channel._topology, attachment)
-                newest = asyncio.create_task(channel._on_leader(attach, self._ttl, self._failover.is_urgent))
-                tasks.add(newest)
-                while not attachment.silent.done():
-                    await first_of(attachment.silent, *tasks)
-                    done = {task for task in tasks if task.done()}
-                    if newest in done:
-                        newest.result()
-                    if any(not task.cancelled() and task.result() for task in done):
-                        return
-                    tasks -= done
-                self._replacements += 1
-                # Two opens of a new session would fence each other.
-                if not self.is_open or older in tasks:
-                    newest.cancel()
-                else:
-                    older, attachment.is_replaced = newest, True
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+        await channel._on_leader(partial(self._attach, channel._topology), self._ttl, self._failover.is_urgent)
 
-    async def _attach(self, topology: Topology, attachment: Attachment, route: Route, headers: Headers) -> bool:
-        """Runs one stream. Returns whether the session has ended, or raises if another stream should follow."""
-        if attachment.is_replaced:
-            return False
+    async def _attach(self, topology: Topology, route: Route, headers: Headers) -> None:
+        """Runs one stream. Returns when the session has ended, and raises if another stream should follow."""
         headers = (*headers, of_process(), ("quorate-digest", "1"), ("quorate-reports-and-values", "1"), *self._headers)
         probe_after = await self._failover.pause(topology, route)
         window = 0
@@ -195,37 +179,15 @@ class PoolSession:
         interval = self._ttl / timers.KEEPALIVE_DIVISOR
         outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, probe_after)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
-        watching = asyncio.create_task(self._report_silence(renewals, attachment))
-        digest: int | None = None
         try:
-            async for response in stream:
-                renewals.on_message()
-                match response.WhichOneof("kind"):
-                    case "opened":
-                        self._switch_to(attachment, outbox, response.opened, digest)
-                        self._renewed(topology, renewals.on_renewed(), response.opened.resume_within_ms)
-                    case "kept_alive":
-                        sent_at = renewals.on_renewed()
-                        self._renewed(topology, sent_at, response.kept_alive.resume_within_ms)
-                        if asyncio.get_running_loop().time() - sent_at < interval:
-                            self._replacements = 0
-                    case "order" if not outbox.opened:
-                        digest = response.order.token
-                    case "order":
-                        # The entry must stay, or a delayed RUN on the replacement would start it again.
-                        if attachment.is_replaced and response.order.action == RunOrder.ACTION_FORGET:
-                            response.order.action = RunOrder.ACTION_STOP
-                        self.runs.obey(response.order)
-                        outbox.on_order()
-                    case "item_reports_wanted":
-                        outbox.on_item_reports_wanted()
-                    # An operator's drain does not count: it can be undone.
-                    case "drained" if self._leaving and not self.drained.done():
-                        self.drained.set_result(None)
-                    case "closed" if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):
-                        return True
-                    case "closed":
-                        topology.follow(response.closed.leader)
+            async with until(partial(renewals.wait_until_lost, topology, self._silence_limit)):
+                async for response in stream:
+                    renewals.on_message()
+                    if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):
+                        return
+                    self._handle(response, topology, outbox, renewals)
+        except TimeoutError:
+            self._replacements += 1
         except grpc.aio.AioRpcError as error:
             if error.code() in FINAL_CODES or not reason_of(error):
                 raise
@@ -235,32 +197,46 @@ class PoolSession:
                 log.warning("cannot join the pool yet: %s", error.details())
         finally:
             stream.cancel()
-            watching.cancel()
             renewals.close()
             outbox.end()
             self._failover.on_stream_end()
         raise ConnectionError("the stream ended")
 
-    def _switch_to(self, attachment: Attachment, outbox: Outbox, opened: SessionOpened, digest: int | None) -> None:
-        # From here on, the older stream must neither obey an order nor take a report.
-        if attachment.older:
-            attachment.older.cancel()
-        if self._outbox:
-            self._outbox.end()
-        self._opening.open.session_id, self._opening.open.epoch = opened.session_id, opened.epoch
-        self._outbox, outbox.opened = outbox, True
-        outbox.confirmation = self.runs.report_all(digest)
-        outbox.changed.set()
-
-    async def _report_silence(self, renewals: Renewals, attachment: Attachment) -> None:
-        await renewals.wait_until_lost(self._silence_limit)
-        if not attachment.silent.done():
-            attachment.silent.set_result(None)
+    def _handle(self, response: JoinPoolResponse, topology: Topology, outbox: Outbox, renewals: Renewals) -> None:
+        match response.WhichOneof("kind"):
+            case "opened":
+                opened = response.opened
+                self._opening.open.session_id, self._opening.open.epoch = opened.session_id, opened.epoch
+                self._outbox = outbox
+                outbox.on_opened()
+                self._renewed(topology, renewals.on_renewed(), opened.resume_within_ms)
+            case "kept_alive":
+                sent_at = renewals.on_renewed()
+                self._renewed(topology, sent_at, response.kept_alive.resume_within_ms)
+                if asyncio.get_running_loop().time() - sent_at < self._ttl / timers.KEEPALIVE_DIVISOR:
+                    self._replacements = 0
+            case "order" if not outbox.opened:
+                outbox.digest = response.order.token
+            case "order":
+                self.runs.obey(response.order)
+                outbox.on_order()
+            case "orders":
+                outbox.may_batch = True
+                for order in response.orders.orders:
+                    self.runs.obey(order)
+                outbox.on_order()
+            case "item_reports_wanted":
+                outbox.on_item_reports_wanted()
+            # An operator's drain does not count: it can be undone.
+            case "drained" if self._leaving and not self.drained.done():
+                self.drained.set_result(None)
+            case "closed":
+                topology.follow(response.closed.leader)
 
     def _silence_limit(self) -> float:
         # A new session waits for the replicas' disks, and has nothing to lose.
         if not self.is_open:
-            return timers.OPEN_TIMEOUT
+            return timers.TIMEOUT
         limit = self._ttl / timers.STREAM_SILENCE_DIVISOR
         return jitter(min(limit * 2 ** min(self._replacements, 2), self._ttl)) if self._replacements else limit
 

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 
 from . import timers
-from .topology import Route
+from .topology import Route, Topology
 from .waiting import sleep_patiently
 
 log = logging.getLogger(__name__)
@@ -44,8 +44,8 @@ class Renewals:
     def close(self) -> None:
         self._overdue.cancel()
 
-    async def wait_until_lost(self, limit: Callable[[], float]) -> None:
-        """Returns when the stream has been silent for `limit` seconds although its connection has not, or its route drains."""
+    async def wait_until_lost(self, topology: Topology, limit: Callable[[], float]) -> None:
+        """Returns when the stream has been silent for `limit` seconds although the leader's connection has not."""
         while True:
             await self._late.wait()
             while self._sent_at:
@@ -53,7 +53,7 @@ class Renewals:
                 await sleep_patiently(since + limit() - time.monotonic())
                 if self._quiet_since > since:
                     continue
-                if self._route.connection.heard_at > since or self._route.is_draining:
+                if topology.route and topology.route.connection.heard_at > since:
                     return
                 log.warning("no leader renews the session: %s is silent", self._route.connection.address)
                 self._quiet_since = time.monotonic()

@@ -272,8 +272,7 @@ class RunTable:
         """Sets the deadline of rule 6, which is given in the loop's time."""
         loop = asyncio.get_running_loop()
         left, now = deadline - loop.time(), time.monotonic()
-        # The `open` of a replacement can be older than the last keepalive of the stream that it replaces.
-        if now + left <= max(now, self.deadline):
+        if left <= 0:
             return
         former, self.deadline = self.deadline, now + left
         if self._expiry:

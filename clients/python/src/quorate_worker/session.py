@@ -120,7 +120,7 @@ class Session:
         stream = SessionsStub(leader.channel).Attach(requests(), metadata=(*headers, of_process()))
         sender: asyncio.Task[None] | None = None
         try:
-            async with until(lambda: renewals.wait_until_lost(self._silence_limit)):
+            async with until(lambda: renewals.wait_until_lost(self._coordinator._topology, self._silence_limit)):
                 async for response in stream:
                     renewals.on_message()
                     if response.closed.why in (SessionClosed.WHY_FENCED, SessionClosed.WHY_CLOSED):
@@ -155,7 +155,7 @@ class Session:
         self._table.cancel_all()
 
     def _silence_limit(self) -> float:
-        return self._ttl if self._table.session_id else timers.OPEN_TIMEOUT
+        return self._ttl if self._table.session_id else timers.TIMEOUT
 
     def _handle(self, response: AttachResponse) -> None:
         match response.WhichOneof("kind"):

@@ -16,15 +16,14 @@ from quorate.v1.error_pb2 import LeaderHint
 
 from . import timers
 from .config import Tls
-from .dial import FAILURES, Connection, Dialer, Options
+from .dial import Connection, Dialer, Options
 from .errors import if_closed_raise, leader_changed
 from .hurry import Hurry
 from .pace import Pace
-from .path import Paths
-from .path_trial import Trials
+from .path_search import Found, PathSearch
 from .redial import Redialer
 from .seed_vote import SeedVote
-from .waiting import wait_at_most
+from .waiting import sleep_patiently, until, wait_at_most
 
 log = logging.getLogger(__name__)
 WARNING_SECONDS = 5
@@ -38,17 +37,14 @@ def rank(leader: LeaderHint) -> tuple[int, int]:
 class Route:
     """A connection to the leader. It ends when the connection breaks, another replica leads, or its path fails."""
 
-    # The topology sets this before it publishes the route.
-    connection: Connection
-
-    def __init__(self, channel: grpc.aio.Channel, node_id: int) -> None:
-        self.channel, self.node_id = channel, node_id
+    def __init__(self, connection: Connection, node_id: int, is_detour: bool) -> None:
+        self.connection, self.channel, self.node_id = connection, connection.channel, node_id
+        # Whether another replica forwards the calls.
+        self.is_detour = is_detour
         self.ended = asyncio.Event()
         self.on_end: set[Callable[[], object]] = set()
         # Set when a response takes so long that the path needs a check.
         self.overdue = asyncio.Event()
-        # Another route has taken over, and nothing checks this one's path while its calls finish.
-        self.is_draining = False
 
     def expect_response(self) -> asyncio.TimerHandle:
         """Reports an overdue response, unless the timer is cancelled in time."""
@@ -94,19 +90,6 @@ class Replica:
     node_id: int = 0
     state: str = "no response yet"
     redialer: Redialer = field(init=False)
-    # A former route, which ends with the connection.
-    draining: Route | None = None
-
-    def uses(self, channel: grpc.aio.Channel) -> bool:
-        return self.connection is not None and self.connection.channel is channel
-
-    def describe(self) -> str:
-        return "no response" if self.connection and not self.connection.is_reporting else self.state
-
-    def disconnect(self) -> None:
-        """The reader of the reports then ends the route, and closes the connection."""
-        if self.connection:
-            self.connection.reports.cancel()
 
 
 class Topology:
@@ -124,11 +107,11 @@ class Topology:
         self._cluster_id = b""
         self._leader = LeaderHint()
         self._warned_at = 0.0
-        # The leader as it is reached through another replica. While it responds, it has the route.
-        self._detour = Replica()
+        # Where the path search has reached the leader. That lasts until the connection ends, or another replica leads.
+        self._path: Replica | None = None
         # The tasks that choose the path to the leader. Those of former leaders are cancelled.
         self._choosers: set[asyncio.Task[None]] = set()
-        self.hurry = Hurry(self._open_connections, self.learn_leader)
+        self.hurry = Hurry(self.connections, self.learn_leader)
         self.pace = Pace()
         for seed in seeds:
             self._add(seed)
@@ -156,54 +139,70 @@ class Topology:
 
     def replica_after(self, node_id: int) -> tuple[int, grpc.aio.Channel] | None:
         """The responding replica that follows this node, or a random one for node 0."""
-        channels = {
-            each.node_id: each.connection.channel
-            for each in self._replicas.values()
-            if each.connection and each.connection.is_reporting
-        }
+        channels = {each.node_id: each.connection.channel for each in self._replicas.values() if each.connection}
         if not channels:
             return None
         chosen = min(channels, key=lambda node: (node <= node_id, node)) if node_id else random.choice([*channels])
         return chosen, channels[chosen]
 
     def describe(self) -> str:
-        return "; ".join(f"{address}: {replica.describe()}" for address, replica in self._replicas.items())
+        return "; ".join(f"{address}: {replica.state}" for address, replica in self._replicas.items())
 
     def connections(self) -> list[Connection]:
-        return [each.connection for each in self._replicas.values() if each.connection and each.connection.is_reporting]
+        return [each.connection for each in self._replicas.values() if each.connection and not self.closed]
+
+    def dialer(self, address: str) -> Dialer:
+        return Dialer(address, self._tls, self._options)
+
+    def is_newer(self, report: cluster_pb2.Topology) -> bool:
+        """Whether the report is of this cluster, and names a later leader."""
+        return report.cluster_id == self._cluster_id and rank(report.leader) > rank(self._leader)
 
     def learn_leader(self, report: cluster_pb2.Topology) -> None:
-        if report.cluster_id != self._cluster_id:
-            raise ValueError("is not a member of this cluster")
-        self.follow(report.leader)
+        """Takes a report that is not from a connection's own topology stream."""
+        if self.is_newer(report):
+            self.follow(report.leader)
 
     def follow(self, leader: LeaderHint) -> None:
         if leader.address and rank(leader) > rank(self._leader) and not self.closed:
-            if (leader.node_id, leader.address) != (self._leader.node_id, self._leader.address):
-                self._start_chooser(leader)
-            self._leader = leader
-            if not self._stays_at_seeds:
-                replica = self._add(leader.address)
-                if replica.connection not in self.connections():
-                    replica.redialer.hurry.set()
+            former, self._leader = self._leader, leader
+            if not self._stays_at_seeds and not (replica := self._add(leader.address)).connection:
+                replica.redialer.hurry.set()
+            if (leader.node_id, leader.address) != (former.node_id, former.address):
+                self._on_new_leader()
         self._reroute()
 
-    def _open_connections(self) -> list[Connection]:
-        replicas = () if self.closed else (self._detour, *self._replicas.values())
-        return [each.connection for each in replicas if each.connection]
+    def use_path(self, found: Found, current: Connection | None) -> bool:
+        """Moves the calls and sessions to what a search has found. Returns false if that has ended meanwhile."""
+        replica = self._replicas.get(found.link.address)
+        if not replica or replica.connection is not found.link:
+            return False
+        self._path = replica
+        if found.dialled:
+            found.link.successor = found.dialled
+            found.link.disconnect()
+        else:
+            self._reroute()
+            if self.had_direct_path and replica.node_id != self._leader.node_id:
+                log.warning("reaching the leader at %s through %s", self._leader.address, found.link.address)
+        if current:
+            current.disconnect()
+        return True
+
+    def _direct_connection(self) -> Connection | None:
+        """By node id, because a seed may be the only address at which this client can reach the leader."""
+        found = [each.connection for each in self._replicas.values() if each.node_id == self._leader.node_id]
+        if self.route and self.route.connection in found:
+            return self.route.connection
+        return next(filter(None, found), None)
 
     def _reroute(self) -> None:
-        # By node id, because a seed may be the only address at which this client can reach the leader.
-        node_id = self._leader.node_id
-        found = [each.connection for each in self._replicas.values() if each.connection and each.node_id == node_id]
-        if self._detour.connection and self._detour.node_id == node_id:
-            found = [self._detour.connection]
-        if self.route and (self.route.node_id != node_id or self.route.connection not in found):
+        node_id, path = self._leader.node_id, self._path
+        connection = path.connection if path else self._direct_connection()
+        if self.route and (self.route.node_id != node_id or self.route.connection is not connection):
             self._set_route(None)
-        if found and not self.route and not self.closed:
-            route = Route(found[0].channel, node_id)
-            route.connection = found[0]
-            self._set_route(route)
+        if connection and not self.route and not self.closed:
+            self._set_route(Route(connection, node_id, is_detour=bool(path and path.node_id != node_id)))
 
     def _set_route(self, route: Route | None) -> None:
         if self.route:
@@ -212,74 +211,71 @@ class Topology:
         self.changed.set()
         self.changed = asyncio.Event()
 
-    def _start_chooser(self, leader: LeaderHint) -> None:
-        self.first_leader_at = min(self.first_leader_at, time.monotonic())
+    def _on_new_leader(self) -> None:
+        self.first_leader_at, self._path = min(self.first_leader_at, time.monotonic()), None
+        self._reroute()
         for former in self._choosers:
             if not former.cancelling():
                 former.cancel()
-        chooser = asyncio.create_task(self._choose_path(Paths(Trials(leader, self._tls, self._options, self), self)))
-        self._choosers.add(chooser)
-        chooser.add_done_callback(self._choosers.discard)
+        for work in (self._check_paths(), self._return_from_detours()):
+            chooser = asyncio.create_task(work)
+            self._choosers.add(chooser)
+            chooser.add_done_callback(self._choosers.discard)
 
-    async def _choose_path(self, paths: Paths) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            while True:
-                route, changed = self.route, self.changed
-                replacing = tasks.create_task(self._replace(paths, route, tasks))
-                await changed.wait()
-                replacing.cancel()
-
-    async def _replace(self, paths: Paths, route: Route | None, tasks: asyncio.TaskGroup) -> None:
-        """Runs until the route changes."""
-        current, overdue = (route.connection, route.overdue) if route else (None, asyncio.Event())
+    async def _check_paths(self) -> None:
+        """Looks for another path whenever the leader has no route, or a response is overdue."""
+        patience, checked_at = timers.PATIENCE, time.monotonic()
         while True:
-            found = await paths.replacement(current, overdue)
-            if found.is_detour:
-                tasks.create_task(self._keep_detour(paths, found))
-            else:
-                # The leader's own address has a connection already.
-                await found.close()
-            # The stalled channel may be shared.
-            for replica in (self._detour, *self._replicas.values()):
-                if current and replica.uses(current.channel):
-                    replica.disconnect()
-            await asyncio.sleep(timers.PROBE_AFTER)
+            route = self.route
+            with contextlib.suppress(TimeoutError):
+                async with until(self.changed.wait):
+                    if route:
+                        await asyncio.sleep(self.pace.limit(patience / 2))
+                        await route.overdue.wait()
+                        route.overdue.clear()
+                    began = time.monotonic()
+                    if began - checked_at > timers.TIMEOUT:
+                        patience = timers.PATIENCE
+                    try:
+                        await PathSearch(self, self._leader.node_id, route.connection if route else None).run(patience)
+                    finally:
+                        if route:
+                            # A leader that was slow will be so again, and a large call needs time to pass a slow link.
+                            checked_at = time.monotonic()
+                            patience = min(max(2 * (checked_at - began), timers.PATIENCE), timers.PATIENCE_MAX)
 
-    async def _keep_detour(self, paths: Paths, connection: Connection) -> None:
-        if connection.shared and not any(each.uses(connection.channel) for each in self._replicas.values()):
-            return
-        if self.had_direct_path:
-            log.warning("reaching the leader at %s through %s", self._leader.address, connection.address)
-        detour = self._detour = Replica()
-        returning = asyncio.create_task(self._return_to_direct_path(paths, detour))
-        try:
-            await self._watch(connection, detour)
-        except FAILURES:
-            log.info("the connection through %s has ended", connection.address)
-        finally:
-            returning.cancel()
-
-    async def _return_to_direct_path(self, paths: Paths, detour: Replica) -> None:
-        await paths.wait_for_direct_path()
-        if self.route and self.route.connection is detour.connection:
-            # The detour's route does not end yet, so that its calls can finish.
-            self.route.is_draining = True
-            detour.draining, self.route, self._detour = self.route, None, Replica()
-            self._set_route(None)
-            self._reroute()
-            await asyncio.sleep(timers.DRAIN)
-        detour.disconnect()
+    async def _return_from_detours(self) -> None:
+        while True:
+            while not (self.route and self.route.is_detour):
+                await self.changed.wait()
+            await asyncio.sleep(timers.REDIAL_MAX)
+            detour, direct = self.route, self._direct_connection()
+            if not (detour and detour.is_detour and direct):
+                continue
+            works = False
+            with contextlib.suppress(TimeoutError):
+                works = await asyncio.wait_for(direct.carries_large_packets(detour.node_id), timers.REDIAL_MAX)
+            if not works:
+                # A lost packet stalls a connection for long after its path has healed.
+                direct.disconnect()
+            elif self.route is detour:
+                self._path = self.route = None
+                self._reroute()
+                # Its calls get time to finish, unless another replica leads first.
+                try:
+                    await asyncio.sleep(timers.TIMEOUT)
+                finally:
+                    detour.end()
 
     def _add(self, address: str) -> Replica:
         if address not in self._replicas:
             replica = self._replicas[address] = Replica()
             replica.redialer = Redialer(
-                Dialer(address, self._tls, self._options),
+                self.dialer(address),
                 watch=partial(self._watch, replica=replica),
                 on_failure=partial(self._on_failure, address, replica),
                 on_lost=partial(self._hurry_if_alone, replica),
                 any_responds=lambda: bool(self.connections()),
-                has_leader=lambda: self.route is not None,
                 may_be_hidden=lambda: not self.had_direct_path and address not in self._seeds,
             )
         return self._replicas[address]
@@ -289,31 +285,20 @@ class Topology:
         self._vote.record(address, b"")
 
     async def _watch(self, connection: Connection, replica: Replica) -> None:
-        def report_overdue() -> None:
-            if self.route and self.route.connection is connection:
-                self.route.overdue.set()
-
         report = connection.first_report
         try:
             while not connection.reports.cancelled():
                 await self._vote.admit(connection.address, report.cluster_id)
                 self._apply(report, connection, replica)
-                overdue = asyncio.get_running_loop().call_later(timers.REPORT_INTERVAL, report_overdue)
-                report = await connection.next_report()
-                overdue.cancel()
+                async with until(partial(sleep_patiently, timers.TIMEOUT)):
+                    report = await connection.next_report()
         finally:
             # The route must end before its channel closes, so that its calls fail as they do in a failover.
-            self._lose(replica)
+            replica.connection = None
+            if self._path is replica and not connection.successor:
+                self._path = None
+            self._reroute()
             await connection.close()
-
-    def _lose(self, replica: Replica) -> None:
-        connection, replica.connection = replica.connection, None
-        if connection and not connection.shared and self._detour.uses(connection.channel):
-            self._detour.disconnect()
-            self._detour.connection = None
-        self._reroute()
-        if replica.draining:
-            replica.draining.end()
 
     def _hurry_if_alone(self, replica: Replica) -> None:
         """Dials the other addresses if no replica is left to name the next leader."""
@@ -325,7 +310,7 @@ class Topology:
     def _has_other_path(self, node_id: int, replica: Replica) -> bool:
         """A replica at another member's address is kept only as the sole path to it, as through a forwarded port."""
         others = (each for each in self._replicas.values() if each is not replica and each.node_id == node_id)
-        return any(each.connection and each.connection.is_reporting for each in others)
+        return any(each.connection for each in others)
 
     def _apply(self, report: cluster_pb2.Topology, connection: Connection, replica: Replica) -> None:
         """Raises ValueError if the connection leads to the wrong replica."""
@@ -333,7 +318,7 @@ class Topology:
             raise ValueError("has not joined a cluster yet")
         owners = [member.node_id for member in report.members if member.client_address == connection.address]
         # Members that share an address advertise that of a load balancer.
-        is_own_address = not connection.is_detour and len(owners) == 1
+        is_own_address = len(owners) == 1
         if is_own_address and report.node_id not in owners and self._has_other_path(report.node_id, replica):
             raise ValueError(f"node {report.node_id} responds in place of node {owners[0]}")
         self._cluster_id = report.cluster_id

@@ -34,7 +34,7 @@ async def sleep_patiently(seconds: float) -> None:
         await asyncio.sleep(seconds)
         if time.monotonic() <= due + timers.TIMER_SLACK:
             return
-        seconds = timers.SILENCE
+        seconds = timers.PATIENCE
 
 
 @contextlib.asynccontextmanager

@@ -41,6 +41,7 @@ pub(crate) struct Router {
     views: watch::Receiver<Arc<TopologyView>>,
     demand: Demand,
     hurry_wanted: Arc<Notify>,
+    overdue_response: Arc<Notify>,
     is_urgent: bool,
     target: Target,
     /// The leader version and the connection id of the last attempt at the leader that failed. A new path is
@@ -73,6 +74,7 @@ impl Router {
             views,
             demand: topology.demand.clone(),
             hurry_wanted: Arc::clone(&topology.hurry_wanted),
+            overdue_response: Arc::clone(&topology.overdue_response),
             is_urgent: false,
             target,
             failed_leader: None,
@@ -121,6 +123,10 @@ impl Router {
     /// Records a failed attempt, so that the next one does not go to `route` at once.
     pub(crate) fn on_failure(&mut self, route: &Route) {
         self.failures += 1;
+        if route.is_detour {
+            // A replica that cannot forward fails calls at once, so none becomes overdue.
+            self.overdue_response.notify_one();
+        }
         if route.is_leader {
             self.failed_leader = Some((route.leader_version, route.connection_id));
         }

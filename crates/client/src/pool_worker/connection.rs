@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_api::v1;
 use quorate_api::v1::join_pool_request::Kind as RequestKind;
 use quorate_api::v1::join_pool_response::Kind as ResponseKind;
-use quorate_api::v1::run_order::Action;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, sleep_until};
 
@@ -36,7 +35,6 @@ pub(super) struct Connection {
     events: UnboundedSender<Event>,
     monitor: PoolWorkerMonitor,
     timer: SilenceTimer,
-    renewed_at: Option<Instant>,
 }
 
 impl Connection {
@@ -51,7 +49,6 @@ impl Connection {
             events,
             monitor,
             timer: SilenceTimer::new(ttl),
-            renewed_at: None,
         }
     }
 
@@ -70,7 +67,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Each stream stays in `slot` until the next is open, because it may still work.
+    /// Each stream stays in `slot` until the next is open, so that a dropped worker can still say goodbye on it.
     async fn keep_session(
         &mut self,
         topology: &Topology,
@@ -88,29 +85,19 @@ impl Connection {
             let connected = monitor.mark_connected();
             self.timer.on_opened();
             self.hurry_if_urgent(topology);
-            self.on_renewed(stream.sent_at);
+            self.emit(Event::Renewed(stream.sent_at));
             self.emit(Event::Opened {
                 requests: stream.requests.clone(),
                 digest: stream.digest,
             });
             let served = router.run_attempt(&route, self.serve(topology, stream)).await;
-            let connected = matches!(served, AttemptResult::Completed(Ok(()))).then_some(connected);
+            drop(connected);
             if let AttemptResult::Completed(Err(end)) = served {
                 opener.on_end(topology, &mut router, &route, end).await?;
             }
-            let opening = opener.open(topology, &mut router, Some(&route), stream.resume_within);
-            let serving = async {
-                if let Some(_connected) = connected {
-                    // The leader ends a stream that is replaced. If the session has ended, the replacement finds out.
-                    let _ = self.serve(topology, stream).await;
-                }
-                std::future::pending().await
-            };
-            next = tokio::select! {
-                biased;
-                opened = opening => opened?,
-                never = serving => never,
-            };
+            next = opener
+                .open(topology, &mut router, Some(&route), stream.resume_within)
+                .await?;
         }
     }
 
@@ -143,27 +130,18 @@ impl Connection {
             Some(ResponseKind::KeptAlive(kept)) => {
                 stream.resume_within = Duration::from_millis(kept.resume_within_ms);
                 if let Some(sent_at) = self.timer.on_kept_alive() {
-                    self.on_renewed(sent_at);
+                    self.emit(Event::Renewed(sent_at));
                 }
             }
-            Some(ResponseKind::Order(mut order)) => {
-                // An older RUN may be on its way on the replacement, and would start a forgotten run again.
-                if self.timer.is_replacing() && order.action() == Action::Forget {
-                    order.set_action(Action::Stop);
+            Some(ResponseKind::Order(order)) => self.emit(Event::Order(order)),
+            Some(ResponseKind::Orders(batch)) => {
+                for order in batch.orders {
+                    self.emit(Event::Order(order));
                 }
-                self.emit(Event::Order(order));
             }
             Some(ResponseKind::ItemReportsWanted(_)) => self.emit(Event::ItemReportsWanted),
             Some(ResponseKind::Drained(_)) => self.emit(Event::Drained),
             Some(ResponseKind::Opened(_) | ResponseKind::Closed(_)) | None => {}
-        }
-    }
-
-    fn on_renewed(&mut self, sent_at: Instant) {
-        // The old stream may have renewed the session since the `open` of its replacement was sent.
-        if Some(sent_at) > self.renewed_at {
-            self.renewed_at = Some(sent_at);
-            self.emit(Event::Renewed(sent_at));
         }
     }
 

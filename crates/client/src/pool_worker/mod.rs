@@ -64,6 +64,7 @@ impl Worker {
             pool: pool.into(),
             name: name.into(),
             ttl_ms: millis(TTL_DEFAULT),
+            takes_batches: true,
             ..Default::default()
         };
         let mut metadata = MetadataMap::new();

@@ -19,7 +19,7 @@ use crate::deadline::lenient_timeout;
 use crate::error::{Error, Outcome};
 use crate::session::{CloseReason, Failover, close_reason, resume_delay};
 use crate::status_text::describe_status;
-use crate::timers::{OPEN_TIMEOUT, PROBE_AFTER};
+use crate::timers::{PROBE_AFTER, TIMEOUT};
 use crate::topology::{Route, Topology};
 
 pub(super) const PREPARES_HEADER: &str = "quorate-prepares";
@@ -149,7 +149,7 @@ impl Opener {
         let mut outgoing = Request::from_parts(self.metadata.clone(), Extensions::new(), outgoing);
         outgoing.metadata_mut().insert("quorate-digest", 1.into());
         let mut client = v1::pools_client::PoolsClient::new(route.transport.clone());
-        let opening = lenient_timeout(OPEN_TIMEOUT, async {
+        let opening = lenient_timeout(TIMEOUT, async {
             let mut responses = client
                 .join_pool(outgoing)
                 .await

@@ -13,7 +13,7 @@ use crate::call::{AttemptResult, Failure, Router};
 use crate::deadline::lenient_timeout;
 use crate::error::Error;
 use crate::status_text::describe_status;
-use crate::timers::OPEN_TIMEOUT;
+use crate::timers::TIMEOUT;
 use crate::topology::{Leader, Route, Topology};
 
 /// The capacity of a stream's request queue. Requests are rare, so a full queue means a stuck stream.
@@ -75,7 +75,7 @@ pub(super) async fn attach(
     let mut client = v1::sessions_client::SessionsClient::new(route.transport.clone());
     let opening = async {
         let sent = Instant::now();
-        let result = lenient_timeout(OPEN_TIMEOUT, async {
+        let result = lenient_timeout(TIMEOUT, async {
             let request = topology.request_of_process(ReceiverStream::new(outgoing));
             let mut responses = client.attach(request).await?.into_inner();
             let first = responses.message().await?;
@@ -93,10 +93,7 @@ pub(super) async fn attach(
         }
         AttemptResult::Completed(None) => {
             router.on_failure(&route);
-            return AttachResult::Retry(format!(
-                "{} did not respond within {OPEN_TIMEOUT:?}",
-                route.address
-            ));
+            return AttachResult::Retry(format!("{} did not respond within {TIMEOUT:?}", route.address));
         }
         AttemptResult::Superseded => {
             return AttachResult::Retry(format!("the leader changed while attaching to {}", route.address));

@@ -6,12 +6,12 @@ use quorate_host::entropy;
 use tokio::time::Instant;
 
 use super::state::failover_delay;
-use crate::timers::{PROBE_AFTER, SILENCE, keepalive, resume_max};
+use crate::timers::{PATIENCE, PROBE_AFTER, keepalive};
 use crate::topology::Topology;
 
 /// Whether a session has no time to wait until the replicas have notified all their clients of a new leader.
 pub(crate) fn is_urgent(ttl: Duration) -> bool {
-    keepalive(ttl) < SILENCE
+    keepalive(ttl) < PATIENCE
 }
 
 /// Lasts from the end of a session's stream until the next one is open.
@@ -25,7 +25,7 @@ pub(crate) struct Failover {
 impl Failover {
     pub(crate) fn start(resume_within: Duration, ttl: Duration) -> Self {
         Self {
-            window: resume_within.min(resume_max(ttl)),
+            window: resume_within.min(keepalive(ttl)),
             is_urgent: is_urgent(ttl),
             waiting_since: Some(Instant::now()),
         }
@@ -39,7 +39,7 @@ impl Failover {
         };
         if !topology.knows_leader() {
             // The replicas notify their clients within this time, and the notification ends the delay.
-            self.window.max(SILENCE).saturating_sub(since.elapsed())
+            self.window.max(PATIENCE).saturating_sub(since.elapsed())
         } else if topology.is_hurried() {
             pause
         } else {

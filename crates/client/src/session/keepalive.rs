@@ -58,7 +58,6 @@ impl KeepaliveTask {
             .with_longer_pause()
             .urgent(is_urgent(self.ttl));
         let end = loop {
-            // The old stream stays until there is a new one, because it may still work.
             match Box::pin(self.serve_and_replace(&mut router, &mut stream)).await {
                 Ok(next) => stream = next,
                 Err(end) => break end,
@@ -115,17 +114,12 @@ impl KeepaliveTask {
         ));
         tokio::select! {
             biased;
-            end = self.serve_while_resuming(stream) => Err(end),
+            end = self.serve_while_resuming() => Err(end),
             resumed = resuming => resumed,
         }
     }
 
-    async fn serve_while_resuming(&mut self, old: &mut SessionStream) -> SessionEnd {
-        if self.timer.is_replacing()
-            && let StreamEnd::Session(end) = self.serve_stream(old).await
-        {
-            return end;
-        }
+    async fn serve_while_resuming(&mut self) -> SessionEnd {
         self.tracker.on_stream_lost(Instant::now());
         self.publish();
         if self.pending_close.is_none() {
@@ -141,8 +135,7 @@ impl KeepaliveTask {
 
     async fn serve_stream(&mut self, stream: &mut SessionStream) -> StreamEnd {
         let mut close_sent = false;
-        // A replacement continues from the revision in its `open`, so the old stream must not apply later ones.
-        let assignments = self.assignments.clone().filter(|_| !self.timer.is_replacing());
+        let assignments = self.assignments.clone();
         loop {
             if self.pending_close.is_some() && !close_sent {
                 close_sent = true;

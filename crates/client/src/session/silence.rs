@@ -21,7 +21,6 @@ pub(crate) struct SilenceTimer {
     probe_at: Option<Instant>,
     /// While a response is due: since when the stream is silent, and how long it may be.
     silence: Option<(Instant, LenientDeadline)>,
-    is_replacing: bool,
 }
 
 impl SilenceTimer {
@@ -32,7 +31,6 @@ impl SilenceTimer {
             in_flight: VecDeque::new(),
             probe_at: None,
             silence: None,
-            is_replacing: false,
         }
     }
 
@@ -68,11 +66,7 @@ impl SilenceTimer {
         Some(sent_at)
     }
 
-    pub(crate) fn is_replacing(&self) -> bool {
-        self.is_replacing
-    }
-
-    /// Returns at most once for a stream, and has the path checked for each late keepalive. Cancel-safe.
+    /// Has the path checked for each late keepalive. Cancel-safe.
     pub(crate) async fn needs_replacement(&mut self, topology: &Topology) {
         loop {
             let Some((since, deadline)) = &mut self.silence else {
@@ -85,9 +79,8 @@ impl SilenceTimer {
                     topology.report_overdue();
                 }
                 () = deadline.passed() => {
-                    // On a silent connection, a second stream would be silent too.
-                    if !self.is_replacing && topology.leader_heard_at() > Some(*since) {
-                        self.is_replacing = true;
+                    // On a silent connection, another stream would be silent too.
+                    if topology.leader_heard_at() > Some(*since) {
                         self.limit = self.ttl.min(2 * self.limit);
                         return;
                     }

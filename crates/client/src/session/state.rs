@@ -10,7 +10,7 @@ use quorate_api::v1;
 use quorate_types::limits::{SESSION_RESUME_DELAY_MS_MAX, SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN};
 use tokio::time::Instant;
 
-use crate::timers::{REOPEN_MAX, jittered, keepalive};
+use crate::timers::{PATIENCE, jittered, keepalive};
 
 /// The key in a worker's capacity with which it promises to keep its deadline.
 pub(crate) const STRICT_CAPACITY: &str = "quorate.strict";
@@ -177,7 +177,7 @@ pub(crate) fn resume_delay(failures: u32, ttl: Duration, fraction: f64) -> Durat
         return first.mul_f64(fraction);
     }
     let grown = first.saturating_mul(1 << failures.min(10));
-    jittered(grown.min(REOPEN_MAX).min(keepalive(ttl)), fraction)
+    jittered(grown.min(PATIENCE).min(keepalive(ttl)), fraction)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The delay before reconnecting to an address.
 //!
-//! While no replica responds, the delay is at most [`REDIAL`]. Otherwise it may grow to a few
+//! While no replica responds, the delay is at most [`REDIAL`]. Otherwise all but the first take a few
 //! seconds, so that reconnecting clients do not slow down the next leader. A connection that breaks at once
 //! counts as refused. If a replica accepts a connection but stays silent, its next timeout is doubled,
 //! because a reconnect storm is the likely cause.
@@ -52,7 +52,7 @@ impl Backoff {
         self.delay = if is_disconnected || self.delay.is_zero() {
             (2 * self.delay).clamp(REDIAL_MIN, REDIAL)
         } else {
-            (2 * self.delay).clamp(REDIAL, REDIAL_MAX)
+            REDIAL_MAX
         };
         jittered(self.delay, fraction)
     }
@@ -96,8 +96,8 @@ mod tests {
             ),
             (
                 "the delay is longer while another replica responds",
-                &[(BRIEF, false, 1.0); 6],
-                &[20, 1000, 2000, 4000, 5000, 5000],
+                &[(BRIEF, false, 1.0); 3],
+                &[20, 5000, 5000],
             ),
             ("jitter at most halves the delay", &[(BRIEF, false, 0.0)], &[10]),
             (
@@ -108,7 +108,7 @@ mod tests {
             (
                 "a stable connection resets the delay, a brief connection does not",
                 &[(STABLE, false, 1.0), (BRIEF, false, 1.0), (STABLE, false, 1.0)],
-                &[20, 1000, 20],
+                &[20, 5000, 20],
             ),
         ];
         for (name, inputs, want) in cases {

@@ -1,11 +1,7 @@
 //! Closes a connection from outside, which fails all of its calls and streams.
 //!
 //! Dropping a channel does not do that: its connection lives for as long as any call or dial is in flight.
-//!
-//! In turn, the socket of a connection that has timed out stays open until its [`Breaker`] is dropped. A replica that was
-//! only paused would take the close for the crash of this process.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -16,10 +12,9 @@ use std::time::Duration;
 use quorate_host::{BoxFuture, Listener, Network, Socket, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use crate::deadline::lenient_sleep;
-use crate::timers::REPORT_INTERVAL;
 
 /// Controls one connection. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -29,24 +24,14 @@ pub(crate) struct Breaker(watch::Sender<State>);
 struct State {
     /// Set once the connection is dialled.
     socket: Option<Socket>,
-    activity: Arc<Mutex<Activity>>,
+    heard_at: HeardAt,
     break_after: Option<Duration>,
 }
 
-#[derive(Default)]
-struct Activity {
-    heard_at: Option<Instant>,
-    timed_out: Option<Stream>,
-}
+type HeardAt = Arc<Mutex<Option<Instant>>>;
 
-impl fmt::Debug for Activity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Activity").finish_non_exhaustive()
-    }
-}
-
-fn lock(activity: &Mutex<Activity>) -> MutexGuard<'_, Activity> {
-    activity.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(heard_at: &HeardAt) -> MutexGuard<'_, Option<Instant>> {
+    heard_at.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Breaker {
@@ -62,7 +47,7 @@ impl Breaker {
 
     /// When data last arrived.
     pub(super) fn heard_at(&self) -> Option<Instant> {
-        lock(&self.0.borrow().activity).heard_at
+        *lock(&self.0.borrow().heard_at)
     }
 
     /// Waits until the connection has made no progress for `period`.
@@ -87,7 +72,9 @@ impl Breaker {
         let ordered = states.wait_for(|state| state.break_after.is_some());
         let delay = ordered.await.ok().and_then(|state| state.break_after);
         if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
-            sleep(delay).await;
+            // A later order can bring the break forward.
+            let at_once = states.wait_for(|state| state.break_after == Some(Duration::ZERO));
+            let _ = timeout(delay, at_once).await;
         }
     }
 }
@@ -120,7 +107,7 @@ impl Network for BreakableNetwork {
                 .send_modify(|state| state.socket = Some(socket.clone()));
             let stream = BreakableStream {
                 open: Some((stream, breaking)),
-                activity: Arc::clone(&self.breaker.0.borrow().activity),
+                heard_at: Arc::clone(&self.breaker.0.borrow().heard_at),
             };
             Ok(Stream::new(stream).with_socket(socket))
         })
@@ -134,7 +121,7 @@ impl Network for BreakableNetwork {
 struct BreakableStream {
     /// The stream and the wait for its break; `None` afterwards.
     open: Option<(Stream, BoxFuture<'static, ()>)>,
-    activity: Arc<Mutex<Activity>>,
+    heard_at: HeardAt,
 }
 
 impl BreakableStream {
@@ -155,17 +142,6 @@ impl BreakableStream {
     }
 }
 
-impl Drop for BreakableStream {
-    fn drop(&mut self) {
-        if let Some((stream, _breaking)) = self.open.take() {
-            let mut activity = lock(&self.activity);
-            if activity.heard_at.is_some_and(|at| at.elapsed() > REPORT_INTERVAL) {
-                activity.timed_out = Some(stream);
-            }
-        }
-    }
-}
-
 impl AsyncRead for BreakableStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -173,7 +149,7 @@ impl AsyncRead for BreakableStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(self.poll(cx, |stream, cx| stream.poll_read(cx, buffer)))?;
-        lock(&self.activity).heard_at = Some(Instant::now());
+        *lock(&self.heard_at) = Some(Instant::now());
         Poll::Ready(Ok(()))
     }
 }

@@ -1,12 +1,11 @@
 //! One connection to a replica, with the topology stream that shows whether the replica is alive.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_api::v1;
 use quorate_host::{LastReadError, Network, channel_endpoint, connect_lazy_with_keepalive};
-use quorate_types::NodeId;
 use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
@@ -15,13 +14,14 @@ use super::breaker::Breaker;
 use super::report::ReplicaReport;
 use super::state::{Link, Topology};
 use crate::status_text::describe_status;
-use crate::timers::{REPORT_INTERVAL, REPORT_TIMEOUT};
+use crate::timers::TIMEOUT;
 use crate::transport::Transport;
 
 /// The longest that a lookup, the handshakes and the first response may take together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A connection is pinged only once a report is overdue: with tens of thousands of connections, pings of healthy ones
 /// would keep both ends busy.
+const PING_AFTER: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// A `WatchTopology` response header.
 const CONNECTION_ID_HEADER: &str = "quorate-connection-id";
@@ -30,7 +30,7 @@ const OPERATOR_PORT_HEADER: &str = "quorate-operator-port";
 /// Why a connection is left whose streams may continue.
 pub(super) const RETIRED: &str = "takes no new requests on its connection";
 /// Why a connection ends whose replica is about to stop.
-pub(super) const STOPPING: &str = "closed the topology stream";
+const STOPPING: &str = "closed the topology stream";
 
 /// A connection on which a replica has sent its first report.
 pub(super) struct Connection {
@@ -38,6 +38,23 @@ pub(super) struct Connection {
     pub(super) first_report: ReplicaReport,
     reports: Streaming<v1::Topology>,
     read_error: LastReadError,
+}
+
+/// Hands a connection that the path search has dialled to the task that keeps its address connected.
+#[derive(Clone, Default)]
+pub(super) struct Successor(Arc<Mutex<Option<(u64, Connection)>>>);
+
+impl Successor {
+    /// Closes `old`.
+    pub(super) fn replace(&self, old: &Link, new: Connection) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((old.id, new));
+        old.breaker.break_after(Duration::ZERO);
+    }
+
+    pub(super) fn take(&self, old: u64) -> Option<Connection> {
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        slot.take_if(|(id, _)| *id == old).map(|(_, new)| new)
+    }
 }
 
 /// Ends the dial of an attempt that is dropped or fails.
@@ -65,35 +82,8 @@ impl Connection {
             let (read_error, mut guard) = (LastReadError::default(), AttemptGuard(Some(breaker.clone())));
             let network = breaker.network(network);
             let (channel, traffic) =
-                connect_lazy_with_keepalive(endpoint, network, &read_error, REPORT_INTERVAL, PING_TIMEOUT);
+                connect_lazy_with_keepalive(endpoint, network, &read_error, PING_AFTER, PING_TIMEOUT);
             let transport = Transport::new(channel, topology.login.clone(), traffic);
-            let connection = Self::start_reports(topology, address, transport, breaker, read_error).await?;
-            guard.0 = None;
-            Ok(connection)
-        })
-    }
-
-    /// Reaches `node` over the connection of `link`, whose replica forwards the calls.
-    pub(super) async fn forwarded(topology: &Topology, link: Link, node: NodeId) -> Result<Self, String> {
-        let transport = link.transport.to_node(node);
-        Self::start_reports(
-            topology,
-            link.address,
-            transport,
-            link.breaker,
-            LastReadError::default(),
-        )
-        .await
-    }
-
-    fn start_reports(
-        topology: &Topology,
-        address: Arc<str>,
-        transport: Transport,
-        breaker: Breaker,
-        read_error: LastReadError,
-    ) -> BoxFuture<'_, Result<Self, String>> {
-        Box::pin(async move {
             let mut client = v1::cluster_client::ClusterClient::new(transport.clone());
             let opening = async {
                 let mut request = topology.request_of_process(v1::WatchTopologyRequest { hurried: false });
@@ -112,6 +102,7 @@ impl Connection {
             }
             let first_report = ReplicaReport::from_proto(first_report.ok_or(STOPPING)?);
             let id_at_replica = headers.get(CONNECTION_ID_HEADER);
+            guard.0 = None;
             Ok(Self {
                 link: Link {
                     address,
@@ -119,8 +110,6 @@ impl Connection {
                     id_at_replica: id_at_replica
                         .and_then(|id| id.to_str().ok()?.parse().ok())
                         .unwrap_or(0),
-                    is_detour: false,
-                    reported_leader: None,
                     transport,
                     breaker,
                 },
@@ -129,11 +118,6 @@ impl Connection {
                 read_error,
             })
         })
-    }
-
-    /// Ends the topology stream, and keeps the connection.
-    pub(super) fn into_link(self) -> Link {
-        self.link
     }
 
     /// Puts the connection to use at once. The future reads its reports until that fails, and returns the reason.
@@ -150,17 +134,16 @@ impl Connection {
                 if let Err(why) = accepted {
                     return why;
                 }
-                let report = topology.report_if_overdue_after(REPORT_INTERVAL, reports.message());
                 let report = tokio::select! {
                     biased;
-                    report = link.transport.traffic.unless_stalled(REPORT_TIMEOUT, report) => report,
+                    report = link.transport.traffic.unless_stalled(TIMEOUT, reports.message()) => report,
                     () = link.transport.wait_until_retired() => return RETIRED.to_owned(),
                 };
                 accepted = match report {
                     Some(Ok(Some(report))) => topology.on_report(&link, ReplicaReport::from_proto(report)),
                     Some(Ok(None)) => return STOPPING.to_owned(),
                     Some(Err(status)) => return read_error.explain(describe_status(&status)),
-                    None => return format!("sent nothing for {REPORT_TIMEOUT:?}"),
+                    None => return format!("sent nothing for {TIMEOUT:?}"),
                 };
             }
         })

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::report::{Leader, ReplicaReport};
 use super::state::{Route, Topology, wait_until_closed};
-use crate::timers::REPORT_TIMEOUT;
+use crate::timers::TIMEOUT;
 
 /// A response that takes longer is late. An election takes longer than this, so the probe starts during the
 /// election. Where most responses are this slow, the cost is one more open stream.
@@ -32,7 +32,7 @@ impl Topology {
         }
     }
 
-    /// Starts a probe, or prolongs it by [`REPORT_TIMEOUT`], because late responses come in groups.
+    /// Starts a probe, or prolongs it by [`TIMEOUT`], because late responses come in groups.
     pub(crate) fn hurry(&self) {
         self.hurry_wanted.notify_one();
     }
@@ -49,7 +49,7 @@ impl Topology {
                 self.hurry_wanted.notified().await;
                 self.is_hurried.store(true, Ordering::Relaxed);
                 let late = || self.hurry_wanted.notified();
-                let idle = async { while timeout(REPORT_TIMEOUT, late()).await.is_ok() {} };
+                let idle = async { while timeout(TIMEOUT, late()).await.is_ok() {} };
                 tokio::pin!(idle);
                 while let Some(other) = self.random_non_leader() {
                     tokio::select! {

@@ -15,13 +15,11 @@ mod overdue;
 mod pace;
 mod path;
 mod path_search;
-mod path_trial;
 mod redial;
 mod report;
 mod rotation;
 mod state;
 mod tracker;
-mod witness;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +28,7 @@ use quorate_host::Network;
 use quorate_tls::ClientTls;
 use tokio::task::{AbortHandle, JoinSet};
 
+use connection::Successor;
 pub(crate) use demand::Demand;
 use ip_fallback::IpFallbackNetwork;
 pub(crate) use leader_probe::LATE_THRESHOLD;
@@ -54,16 +53,17 @@ pub(crate) async fn maintain_connections(
             None => plain,
         },
     });
+    let successor = Successor::default();
     tokio::select! {
         biased;
-        () = dial_addresses(Arc::clone(&topology), Arc::clone(&network)) => {}
-        () = keep_path(&topology, &network) => {}
+        () = dial_addresses(Arc::clone(&topology), Arc::clone(&network), &successor) => {}
+        () = keep_path(&topology, &network, &successor) => {}
         () = topology.limit_seed_wait() => {}
     }
 }
 
 /// Keeps a connection to each of `topology.addresses_to_dial`, one task each, until the client is closed.
-async fn dial_addresses(topology: Arc<Topology>, network: Arc<dyn Network>) {
+async fn dial_addresses(topology: Arc<Topology>, network: Arc<dyn Network>, successor: &Successor) {
     let mut addresses_to_dial = topology.addresses_to_dial.subscribe();
     let mut views = topology.watch_view();
     let mut tasks: JoinSet<()> = JoinSet::new();
@@ -93,6 +93,7 @@ async fn dial_addresses(topology: Arc<Topology>, network: Arc<dyn Network>) {
                 tasks.spawn(redial::keep_connected(
                     topology,
                     network,
+                    successor.clone(),
                     Arc::from(address.as_str()),
                 ))
             });

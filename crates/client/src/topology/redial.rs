@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep};
 
 use super::backoff::Backoff;
 use super::breaker::Breaker;
-use super::connection::{Connection, RETIRED, STOPPING};
+use super::connection::{Connection, RETIRED, Successor};
 use super::rotation::network_after;
 use super::state::Topology;
 use crate::deadline::lenient_timeout;
-use crate::timers::{REDIAL_HIDDEN_FACTOR, REDIAL_MAX, jittered};
+use crate::timers::{REDIAL_HIDDEN_FACTOR, jittered};
 
 /// An address that has failed for this long is logged as a warning, once. A restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -35,29 +35,26 @@ enum Failure<'a> {
 }
 
 /// Keeps a connection to `address` until the task is aborted.
-pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Network>, address: Arc<str>) {
+pub(super) async fn keep_connected(
+    topology: Arc<Topology>,
+    network: Arc<dyn Network>,
+    successor: Successor,
+    address: Arc<str>,
+) {
     let mut urgent_redials = topology.urgent_redials();
     let mut backoff = Backoff::default();
     // Counted only while no replica responds: one that does names the others.
     let mut failures = 0;
     let (mut delay, mut late_attempt) = (None, None);
-    // Holds the socket of a connection that has timed out, until the next one works.
-    let mut last_breaker = None;
     let mut warn_at = Some(Instant::now() + WARN_AFTER);
-    // A replica that stops in good order is usually back soon, and may be the next leader.
-    let (mut has_broken, mut seems_dead) = (false, false);
-    let mut is_hidden = false;
+    let (mut has_responded, mut is_hidden) = (false, false);
     loop {
         let (network, limit) = (network_after(failures, &network), backoff.response_timeout());
         let next_attempt = async {
             if let Some(delay) = delay.filter(|_| is_hidden) {
                 sleep(delay).await;
             } else if let Some(delay) = delay {
-                let is_urgent = wait_to_redial(&topology, delay, &mut urgent_redials).await;
-                if seems_dead && !is_urgent && topology.views.borrow().leader_route.is_some() {
-                    let rest = jittered(REDIAL_MAX, entropy::random_fraction()).saturating_sub(delay);
-                    wait_to_redial(&topology, rest, &mut urgent_redials).await;
-                }
+                wait_to_redial(&topology, delay, &mut urgent_redials).await;
             }
             connect(&topology, network, &address, limit).await
         };
@@ -66,18 +63,16 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
             connection = success_of(&mut late_attempt) => Ok(connection),
             connected = next_attempt => connected,
         };
-        let (mut lifetime, has_failed) = (Duration::ZERO, connected.is_err());
+        let mut lifetime = Duration::ZERO;
         let why = match connected {
             Ok(connection) if connection.first_report.cluster.is_none() => {
                 "has not joined a cluster yet".to_owned()
             }
             Ok(connection) => {
-                late_attempt = None;
-                last_breaker.replace(connection.link.breaker.clone());
+                (late_attempt, has_responded) = (None, true);
                 let began = Instant::now();
-                let why = connection.watch(&topology).await;
+                let why = watch_with_successors(&topology, connection, &successor).await;
                 (lifetime, warn_at) = (began.elapsed(), Some(Instant::now() + WARN_AFTER));
-                has_broken = why != STOPPING && why != RETIRED;
                 why
             }
             Err(Failure::Ended(why)) => why,
@@ -95,12 +90,11 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
         let is_retired = why == RETIRED;
         topology.on_connection_lost(&address, why);
         let is_disconnected = topology.is_disconnected();
-        seems_dead = has_broken && has_failed && !is_disconnected;
         failures = if is_disconnected { failures + 1 } else { 0 };
         // Redials skip their backoff when the leader becomes unreachable. Ignore the signal that this
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgent_redials.mark_unchanged();
-        is_hidden = last_breaker.is_none() && topology.is_behind_balancer() && !topology.is_seed(&address);
+        is_hidden = !has_responded && topology.is_behind_balancer() && !topology.is_seed(&address);
         let factor = if is_hidden { REDIAL_HIDDEN_FACTOR } else { 1 };
         delay = Some(match is_retired {
             true => DELAY_AFTER_GOAWAY,
@@ -109,12 +103,23 @@ pub(super) async fn keep_connected(topology: Arc<Topology>, network: Arc<dyn Net
     }
 }
 
-/// Returns whether the redial has become urgent.
-async fn wait_to_redial(
+/// Returns why the last connection has ended.
+async fn watch_with_successors(
     topology: &Topology,
-    delay: Duration,
-    urgent_redials: &mut watch::Receiver<u64>,
-) -> bool {
+    mut connection: Connection,
+    successor: &Successor,
+) -> String {
+    loop {
+        let id = connection.link.id;
+        let why = connection.watch(topology).await;
+        match successor.take(id) {
+            Some(next) => connection = next,
+            None => return why,
+        }
+    }
+}
+
+async fn wait_to_redial(topology: &Topology, delay: Duration, urgent_redials: &mut watch::Receiver<u64>) {
     let demanded = async {
         sleep(jittered(DELAY_ON_DEMAND, entropy::random_fraction())).await;
         topology.demand.wait_for_call().await;
@@ -123,10 +128,9 @@ async fn wait_to_redial(
         biased;
         Ok(()) = urgent_redials.changed() => {
             sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await;
-            true
         }
-        () = demanded => true,
-        () = sleep(delay) => false,
+        () = demanded => {}
+        () = sleep(delay) => {}
     }
 }
 

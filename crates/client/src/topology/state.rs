@@ -31,8 +31,8 @@ pub(crate) struct Route {
     /// Whether the replica was the cached leader when this route was created.
     pub(crate) is_leader: bool,
     pub(crate) transport: Transport,
-    /// Keeps the socket open after a timeout, until a session has moved to another route.
-    pub(crate) _breaker: Breaker,
+    /// Whether another replica forwards the calls.
+    pub(crate) is_detour: bool,
 }
 
 /// A handle to a connection.
@@ -43,22 +43,8 @@ pub(super) struct Link {
     pub(super) id: u64,
     /// The replica's id for the connection.
     pub(super) id_at_replica: u64,
-    /// Calls use a detour to the leader from its first report on, until it is removed.
-    pub(super) is_detour: bool,
-    /// The leader in the replica's latest report, when this handle was taken from the topology.
-    pub(super) reported_leader: Option<NodeId>,
     pub(super) transport: Transport,
     pub(super) breaker: Breaker,
-}
-
-impl Link {
-    /// Probes the replica at the other end of the connection.
-    pub(super) async fn responds(&self) -> bool {
-        let mut client = v1::paths_client::PathsClient::new(self.transport.clone());
-        Box::pin(client.probe(v1::ProbePathRequest::default()))
-            .await
-            .is_ok()
-    }
 }
 
 /// The reachable replicas and the leader, at one instant.
@@ -82,8 +68,8 @@ pub(crate) struct Topology {
     state: Mutex<State>,
     pub(super) views: watch::Sender<Arc<TopologyView>>,
     leaders: watch::Sender<Option<Leader>>,
-    /// The node and the address of the latest leader, even if it is suspect.
-    pub(super) latest_leader: watch::Sender<Option<(NodeId, String)>>,
+    /// The latest leader, even if it is suspect.
+    pub(super) latest_leader: watch::Sender<Option<NodeId>>,
     pub(super) addresses_to_dial: watch::Sender<BTreeSet<String>>,
     /// Incremented when the leader becomes unreachable, so that redials skip their backoff.
     urgent_redials: watch::Sender<u64>,
@@ -92,7 +78,7 @@ pub(crate) struct Topology {
     /// Signalled while something waits for the leader. The client is then hurried for a while.
     pub(crate) hurry_wanted: Arc<Notify>,
     pub(super) is_hurried: AtomicBool,
-    pub(super) overdue_response: Notify,
+    pub(crate) overdue_response: Arc<Notify>,
     /// Signalled when a seed has named its cluster, and the others are awaited.
     early_report: Notify,
     /// Set by the first candidate for a role. A role leaves no time for the waits that spare a slow leader.
@@ -132,7 +118,7 @@ impl Topology {
             urgent_redials: watch::Sender::new(0),
             demand: Demand::default(),
             pace: Pace::default(),
-            overdue_response: Notify::new(),
+            overdue_response: Arc::default(),
             early_report: Notify::new(),
             hurry_wanted: Arc::default(),
             is_hurried: AtomicBool::new(false),
@@ -204,21 +190,24 @@ impl Topology {
         state.links.get(state.tracker.address_of(node)?).cloned()
     }
 
-    /// One connection to each replica that responds without a detour.
-    pub(super) fn direct_links(&self) -> Vec<(NodeId, Link)> {
+    pub(super) fn direct_link_to(&self, node: NodeId) -> Option<Link> {
         let state = self.lock();
-        let link = |node| {
-            Some((
-                node,
-                state.links.get(state.tracker.direct_address_of(node)?)?.clone(),
-            ))
-        };
-        state
-            .tracker
-            .responding_nodes()
-            .into_iter()
-            .filter_map(link)
-            .collect()
+        state.links.get(state.tracker.direct_address_of(node)?).cloned()
+    }
+
+    /// The connection that the calls to `node` use, if another replica forwards them.
+    pub(super) fn detour_to(&self, node: NodeId) -> Option<Link> {
+        let link = self.link_to(node)?;
+        (self.lock().tracker.responder_at(&link.address) != Some(node)).then_some(link)
+    }
+
+    pub(super) fn links(&self) -> Vec<Link> {
+        self.lock().links.values().cloned().collect()
+    }
+
+    /// Sends the calls for `leader` to `address`, or else to its own.
+    pub(super) fn set_path(&self, leader: NodeId, address: Option<&str>) {
+        self.change(|state| state.tracker.set_path(leader, address));
     }
 
     /// Fails, with the reason, if the connection leads to the wrong replica and must end.
@@ -260,14 +249,6 @@ impl Topology {
         });
     }
 
-    /// Does nothing if another link has taken over the address.
-    pub(super) fn on_detour_removed(&self, link: &Link) {
-        let is_replaced = (self.lock().links.get(&link.address)).is_some_and(|current| current.id != link.id);
-        if !is_replaced {
-            self.on_address_removed(&link.address);
-        }
-    }
-
     pub(super) fn on_operator_port(&self) {
         self.change(|state| state.tracker.stay_at_seeds());
     }
@@ -276,8 +257,18 @@ impl Topology {
         self.lock().tracker.stays_at_seeds()
     }
 
-    pub(super) fn on_trial_report(&self, report: &ReplicaReport) {
-        self.change(|state| state.tracker.on_trial_report(report));
+    /// Whether the report is of this cluster, and names a later leader.
+    pub(super) fn knows_less_than(&self, report: &ReplicaReport) -> bool {
+        let tracker = &self.lock().tracker;
+        report.cluster == tracker.cluster_id()
+            && report.leader.as_ref().map(Leader::rank) > tracker.latest_leader().map(Leader::rank)
+    }
+
+    /// Takes a report that is not from a connection's own topology stream.
+    pub(super) fn learn_leader(&self, report: &ReplicaReport) {
+        if let Some(leader) = report.leader.clone().filter(|_| self.knows_less_than(report)) {
+            self.on_leader_hint(leader);
+        }
     }
 
     pub(crate) fn on_campaign(&self) {
@@ -337,8 +328,7 @@ impl Topology {
         });
         let leader = state.tracker.leader().filter(|_| !state.closed).cloned();
         self.leaders.send_if_modified(|old| set_if_changed(old, leader));
-        let latest = state.tracker.latest_leader();
-        let latest = latest.map(|leader| (leader.node, leader.address.clone()));
+        let latest = state.tracker.latest_leader().map(|leader| leader.node);
         self.latest_leader
             .send_if_modified(|old| set_if_changed(old, latest));
         self.addresses_to_dial
@@ -357,16 +347,8 @@ fn set_if_changed<T: PartialEq>(old: &mut T, new: T) -> bool {
 impl State {
     fn apply_report(&mut self, link: &Link, report: ReplicaReport) {
         let address = &link.address;
-        let reported_leader = report.leader.as_ref().map(|leader| leader.node);
-        if link.is_detour {
-            self.tracker.prefer(address);
-        }
         if self.tracker.on_report(address, report) {
-            let link = Link {
-                reported_leader,
-                ..link.clone()
-            };
-            self.links.insert(Arc::clone(address), link);
+            self.links.insert(Arc::clone(address), link.clone());
         } else {
             self.links.remove(address);
         }
@@ -392,7 +374,7 @@ impl State {
                 leader_version,
                 is_leader: cached_leader.as_ref().is_some_and(|leader| leader.node == node),
                 transport: link.transport.to_node(node),
-                _breaker: link.breaker.clone(),
+                is_detour: self.tracker.responder_at(&link.address) != Some(node),
             })
         });
         let routes: Vec<Route> = routes.collect();
@@ -419,7 +401,7 @@ impl TopologyView {
         let connections = |view: &Self| {
             view.routes
                 .iter()
-                .map(|r| (r.connection_id, r.is_leader))
+                .map(|r| (r.node, r.connection_id, r.is_leader))
                 .collect::<Vec<_>>()
         };
         let summary = |view: &Self| (view.closed, view.leader_version, view.cached_leader.is_some());

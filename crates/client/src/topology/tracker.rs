@@ -20,8 +20,8 @@ pub(super) struct LeaderTracker {
     seeds: BTreeSet<String>,
     vote: SeedVote,
     states: BTreeMap<String, AddressState>,
-    /// The address of a detour. While it responds, it takes precedence over its replica's own addresses.
-    preferred: Option<String>,
+    /// The address that the path search has chosen for a leader. It lasts until its connection ends, or another leads.
+    path: Option<(NodeId, String)>,
     members: Vec<v1::MemberInfo>,
     /// The source of the member list: the reporting replica's term, and whether it was the leader.
     members_rank: (Term, bool),
@@ -48,7 +48,7 @@ impl LeaderTracker {
             vote: SeedVote::new(seeds.iter().cloned()),
             seeds,
             states: BTreeMap::new(),
-            preferred: None,
+            path: None,
             members: Vec::new(),
             members_rank: (Term(0), false),
             latest_leader: None,
@@ -116,22 +116,10 @@ impl LeaderTracker {
         let [owner] = Vec::from_iter(owners)[..] else {
             return None;
         };
-        let has_other_path = self.states.iter().any(|(other, state)| {
-            other != address && state.responder == Some(report.node) && self.preferred.as_ref() != Some(other)
-        });
+        let has_other_path = (self.states.iter())
+            .any(|(other, state)| other != address && state.responder == Some(report.node));
         (owner.node_id != report.node.0 && has_other_path)
             .then(|| format!("node {} responds in place of node {}", report.node, owner.node_id))
-    }
-
-    /// Learns the leader from the report of a connection that is not in use.
-    pub(super) fn on_trial_report(&mut self, report: &ReplicaReport) {
-        if let Some(leader) = report
-            .leader
-            .clone()
-            .filter(|_| report.cluster == self.cluster_id())
-        {
-            self.on_leader_hint(leader);
-        }
     }
 
     /// Whether any member has ever responded at an address of its own.
@@ -188,8 +176,17 @@ impl LeaderTracker {
         self.latest_leader.as_ref()
     }
 
-    pub(super) fn prefer(&mut self, address: &str) {
-        self.preferred = Some(address.to_owned());
+    /// The leader has responded to a probe through `address`. `None` selects its own address.
+    pub(super) fn set_path(&mut self, leader: NodeId, address: Option<&str>) {
+        if self.latest_leader.as_ref().map(|latest| latest.node) != Some(leader) {
+            return;
+        }
+        if self.address_of(leader).is_none() && address.is_some_and(|at| self.responder_at(at).is_some()) {
+            self.is_leader_suspect = false;
+            self.leader_version += 1;
+        }
+        let address = address.filter(|address| self.responder_at(address).is_some());
+        self.path = address.map(|address| (leader, address.to_owned()));
     }
 
     /// Incremented whenever a newer leader is cached, or a suspect leader confirms that it leads.
@@ -212,9 +209,8 @@ impl LeaderTracker {
 
     /// The address at which `node` is used.
     pub(super) fn address_of(&self, node: NodeId) -> Option<&str> {
-        let preferred = self.preferred.as_deref();
-        let preferred = preferred.filter(|address| self.responder_at(address) == Some(node));
-        preferred.or_else(|| self.direct_address_of(node))
+        let chosen = self.path.as_ref().filter(|(leader, _)| *leader == node);
+        chosen.map_or_else(|| self.direct_address_of(node), |(_, address)| Some(address))
     }
 
     /// The address at which `node` responds without a detour, preferably its advertised one.
@@ -225,15 +221,16 @@ impl LeaderTracker {
         advertised.or_else(|| {
             let mut states = self.states.iter();
             states
-                .find(|(address, state)| {
-                    state.responder == Some(node) && self.preferred.as_ref() != Some(*address)
-                })
+                .find(|(_, state)| state.responder == Some(node))
                 .map(|(address, _)| address.as_str())
         })
     }
 
     pub(super) fn responding_nodes(&self) -> BTreeSet<NodeId> {
-        self.states.values().filter_map(|state| state.responder).collect()
+        let direct = self.states.values().filter_map(|state| state.responder);
+        direct
+            .chain(self.path.as_ref().map(|(leader, _)| *leader))
+            .collect()
     }
 
     pub(super) fn addresses_to_dial(&self) -> BTreeSet<String> {
@@ -295,15 +292,16 @@ impl LeaderTracker {
     }
 
     fn mark_unresponsive(&mut self, address: &str, last_error: Option<String>) {
+        let leader = self.leader().map(|leader| leader.node);
+        let was_in_use = leader.and_then(|node| self.address_of(node)) == Some(address);
+        self.path.take_if(|(_, chosen)| chosen == address);
         let state = self.states.entry(address.to_owned()).or_default();
         let responder = state.responder.take();
         state.last_error = last_error;
         if !self.any_advertised_responds() {
             self.states.values_mut().for_each(|state| state.redundant = false);
         }
-        let leader_lost = responder.is_some_and(|node| {
-            self.leader().is_some_and(|leader| leader.node == node) && self.address_of(node).is_none()
-        });
+        let leader_lost = was_in_use && leader.and_then(|node| self.address_of(node)).is_none();
         if leader_lost {
             self.is_leader_suspect = true;
         }
@@ -348,6 +346,7 @@ impl LeaderTracker {
             self.leader_version += 1;
             self.is_leader_suspect = false;
         }
+        self.path.take_if(|(chosen, _)| newer && *chosen != leader.node);
         if newer && self.address_of(leader.node).is_none() {
             self.urgent_redials += 1;
         }

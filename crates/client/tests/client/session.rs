@@ -158,13 +158,8 @@ async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() 
     sleep(TTL * 3 / 4).await;
     assert!(in_jeopardy(&session.state().borrow()));
     cluster[1].ignore_keepalives(false);
-    let confirmed = session.confirmed_until();
     sleep(TTL / 2).await;
     assert_eq!(cluster.model().streams_opened, 1);
-    assert!(
-        session.confirmed_until() > confirmed,
-        "the old stream still renews"
-    );
     sleep(TTL / 2).await;
     assert_eq!(cluster.model().streams_opened, 2);
     assert_eq!(*session.state().borrow(), SessionState::Ready);

@@ -51,14 +51,14 @@ async fn a_slow_leader_gets_no_new_connection_or_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_leader_that_responds_to_other_replicas_starts_a_search() {
+async fn a_silent_leader_that_responds_to_other_replicas_is_left_without_a_dial() {
     let (cluster, client, _session) = start(3).await;
     cluster.network.freeze(&address(1), true);
     let _call = spawn_allocate(&client, 1);
-    sleep(SECOND * 4 / 5).await;
-    let mut dialled = dials(&cluster).map(|count| count > 1);
-    dialled[1..].sort_unstable();
-    assert_eq!(dialled, [false, false, true], "one replica at a time");
+    sleep(SECOND * 9 / 10).await;
+    assert_eq!((dials(&cluster), cluster.model().probes), ([1, 1, 1], 2));
+    sleep(SECOND / 5).await;
+    assert_eq!(dials(&cluster), [2, 1, 1], "the silent connection is replaced");
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,14 +79,14 @@ async fn a_client_behind_a_balancer_waits_for_a_slow_leader_unless_its_replica_i
     cluster.model().holds_forwarded_calls.send_replace(true);
     cluster[2].serve(&cluster.network, &address(BALANCER)).await;
     let _client = cluster.client_with_seeds(&[BALANCER]);
-    sleep(5 * SECOND).await;
+    sleep(SECOND * 11 / 10).await;
     assert_eq!(cluster.network.dial_count(&address(BALANCER)), 1);
     cluster[2].set_leader(1, None);
-    sleep(SECOND / 2).await;
+    sleep(SECOND).await;
     assert!(cluster.network.dial_count(&address(BALANCER)) > 1);
 }
 
-/// Node 2 is behind the balancer. It names node 1 as the leader, and fails to forward to it.
+/// Node 2 is behind the balancer. It names node 1 as the leader.
 async fn start_behind_balancer() -> (Cluster, Client) {
     let cluster = Cluster::of_three().await;
     cluster.kill_all();
@@ -96,16 +96,13 @@ async fn start_behind_balancer() -> (Cluster, Client) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_behind_a_balancer_waits_for_the_stagger_before_it_dials_unless_a_call_waits() {
-    for has_call in [false, true] {
-        let (cluster, client) = start_behind_balancer().await;
-        let _call = has_call.then(|| spawn_allocate(&client, 1));
-        let has_dialled = || cluster.network.dial_count(&address(BALANCER)) > 1;
-        sleep(3 * SECOND).await;
-        assert_eq!(has_dialled(), has_call);
-        sleep(2 * SECOND).await;
-        assert!(has_dialled());
-    }
+async fn a_client_behind_a_balancer_waits_for_seconds_before_it_leaves_a_replica_that_cannot_forward() {
+    let (cluster, _client) = start_behind_balancer().await;
+    cluster.model().holds_forwarded_calls.send_replace(true);
+    sleep(3 * SECOND).await;
+    assert_eq!(cluster.network.dial_count(&address(BALANCER)), 1);
+    sleep(2 * SECOND).await;
+    assert_eq!(cluster.network.dial_count(&address(BALANCER)), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,16 +113,6 @@ async fn an_election_does_not_make_a_client_behind_a_balancer_dial_the_members()
     cluster.elect(2, 2);
     sleep(SECOND * 11 / 2).await;
     assert_eq!(dials(&cluster), before);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_paused_leader_sees_no_close_until_a_new_connection_works() {
-    let (cluster, _client, session) = start(1).await;
-    pause_leader(&cluster, 14 * SECOND).await;
-    sleep(SECOND).await;
-    assert_eq!(*session.state().borrow(), SessionState::Ready);
-    assert_eq!(cluster.model().times_without_stream, 0);
-    assert_eq!(cluster.network.connection_count(), 1);
 }
 
 #[tokio::test(start_paused = true)]

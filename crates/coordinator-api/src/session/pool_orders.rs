@@ -23,6 +23,9 @@ type RunId = (String, u64);
 
 /// More ended runs than this are forgotten even while the window is closed, which bounds their memory.
 const ENDED_MAX: usize = 16_384;
+/// A `kept_alive` waits behind a batch, and so do the other streams of this thread.
+const BATCH_ORDERS_MAX: usize = 128;
+const BATCH_BYTES: usize = 64 << 10;
 
 pub(super) struct PoolOrders {
     pub(super) window: OrderWindow,
@@ -256,8 +259,11 @@ impl PoolOrders {
     }
 
     fn has_orders(&self) -> bool {
-        let has_changes = !self.changed.is_empty() || !self.changed_values.is_empty();
-        self.may_send() && (has_changes || !self.ended.is_empty() || self.may_be_drained)
+        self.may_send() && (self.has_queued() || self.may_be_drained)
+    }
+
+    fn has_queued(&self) -> bool {
+        !self.changed.is_empty() || !self.changed_values.is_empty() || !self.ended.is_empty()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -309,6 +315,24 @@ impl PoolOrders {
         self.may_be_drained = false;
         (pool.items_to_drain(self.session.worker_or_session_id()) == Some(0))
             .then_some(ResponseKind::Drained(v1::PoolSessionDrained {}))
+    }
+
+    /// Like [`Self::next`], with as many orders as are queued.
+    pub(super) fn next_batch(&mut self, pool: &PoolView) -> Option<ResponseKind> {
+        if !self.has_queued() {
+            return self.next(pool);
+        }
+        let (mut orders, mut bytes) = (Vec::new(), 0);
+        for _ in 0..BATCH_ORDERS_MAX {
+            if let Some(ResponseKind::Order(order)) = self.next(pool) {
+                bytes += order.encoded_len();
+                orders.push(order);
+            }
+            if !self.has_queued() || bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        (!orders.is_empty()).then_some(ResponseKind::Orders(v1::RunOrders { orders }))
     }
 
     fn order_for(&mut self, pool: &PoolView, work: WorkItemId) -> Option<v1::RunOrder> {

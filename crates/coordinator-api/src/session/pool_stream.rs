@@ -13,6 +13,7 @@ use quorate_coordinator::{CoordinatorReply, LeaseId, POOL_WORKER_KIND, PoolChang
 use quorate_host::Connection;
 use quorate_machine::{Reply, StateImage};
 use quorate_server::status_message::millis;
+use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 use quorate_types::{Epoch, Revision};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout};
@@ -64,6 +65,7 @@ struct Joined {
     orders: PoolOrders,
     item_reports: ItemReports,
     probes: Probes,
+    takes_batches: bool,
     /// Responses that are sent before all others: `opened` after the digest, or further `kept_alive`s.
     queued: Vec<ResponseKind>,
     /// What is left of [`STEPS_PER_KEEPALIVE`].
@@ -126,7 +128,7 @@ impl PoolStream {
             Err(_) => return Err(Err(Status::deadline_exceeded("`open` was not received in time"))),
         };
         let (resumed, deadline) = (open.session_id != 0, Instant::now() + ATTEMPT_TIMEOUT);
-        let named_pool = open.pool.clone();
+        let (named_pool, takes_batches) = (open.pool.clone(), open.takes_batches);
         let (id, epoch) = self.session_for(open, deadline).await.map_err(Err)?;
         if resumed {
             self.check_resume(id, &named_pool, deadline).await?;
@@ -143,6 +145,7 @@ impl PoolStream {
         let joined = joined.insert(Joined {
             queued: Vec::new(),
             steps_before_request: 0,
+            takes_batches,
             updates: registration
                 .subscribe(session.worker_or_session_id(), Revision(0), pool.revision())
                 .map_err(Err)?
@@ -310,19 +313,53 @@ impl PoolStream {
                 )?;
                 None
             } else {
-                let next = joined.orders.next(&self.pool(id)?);
-                // A stream that replaces this one may read an older state, and its values would follow these.
-                let may_set_values =
-                    || !self.has_reports_and_values || joined.guard.registration.is_current();
-                next.filter(|response| !sets_value(response) || may_set_values())
+                self.next_orders(joined)?
             };
             if let Some(response) = response {
-                if matches!(response, ResponseKind::Order(_)) {
+                if matches!(response, ResponseKind::Order(_) | ResponseKind::Orders(_)) {
                     joined.orders.window.on_sent();
                 }
                 return Ok(response);
             }
         }
+    }
+
+    fn next_orders(&self, joined: &mut Joined) -> Result<Option<ResponseKind>, StreamEnd> {
+        let pool = self.pool(joined.orders.session.id)?;
+        let next = match joined.takes_batches {
+            true => joined.orders.next_batch(&pool),
+            false => joined.orders.next(&pool),
+        };
+        // A stream that replaces this one may read an older state, and its values would follow these.
+        let may_set_values = || !self.has_reports_and_values || joined.guard.registration.is_current();
+        Ok(next.filter(|response| !sets_value(response) || may_set_values()))
+    }
+
+    fn on_report(
+        &self,
+        joined: &mut Joined,
+        pool: &PoolView,
+        mut report: v1::RunReport,
+    ) -> Result<(), StreamEnd> {
+        if joined.orders.take_confirmation(pool, &report) {
+            return Ok(());
+        }
+        if joined.orders.window.is_receipt(&report) {
+            joined.orders.window.on_receipt(report.token);
+            return Ok(());
+        }
+        pool::check_report(&report).map_err(malformed)?;
+        joined.probes.on_report(&report);
+        self.fail_if_overdue(pool, &joined.orders, &mut report);
+        joined
+            .item_reports
+            .keep_last(pool, &joined.orders.session, &mut report);
+        if let Some(work) = joined.orders.on_report(pool, report) {
+            let worker = joined.orders.session.worker_or_session_id();
+            // This fails only while the replica stops, which ends the stream.
+            let _ = self.context.replica().record_progress(worker, [work]);
+        }
+        Ok(())
     }
 
     async fn on_request(
@@ -346,24 +383,15 @@ impl PoolStream {
                 joined.steps_before_request = STEPS_PER_KEEPALIVE;
                 Ok(Some(kept_alive))
             }
-            RequestKind::Report(mut report) => {
+            RequestKind::Report(report) => self.on_report(joined, &self.pool(id)?, report).map(|()| None),
+            RequestKind::Reports(batch) => {
+                if batch.reports.len() > REPORTS_PER_MESSAGE_MAX {
+                    let rule = format!("has more than {REPORTS_PER_MESSAGE_MAX} entries");
+                    return Err(malformed(Malformed::new("reports.reports", rule)));
+                }
                 let pool = self.pool(id)?;
-                if joined.orders.take_confirmation(&pool, &report) {
-                    return Ok(None);
-                }
-                if joined.orders.window.is_receipt(&report) {
-                    joined.orders.window.on_receipt(report.token);
-                    return Ok(None);
-                }
-                pool::check_report(&report).map_err(malformed)?;
-                joined.probes.on_report(&report);
-                self.fail_if_overdue(&pool, &joined.orders, &mut report);
-                joined
-                    .item_reports
-                    .keep_last(&pool, &joined.orders.session, &mut report);
-                if let Some(work) = joined.orders.on_report(&pool, report) {
-                    // This fails only while the replica stops, which ends the stream.
-                    let _ = self.context.replica().record_progress(worker, [work]);
+                for report in batch.reports {
+                    self.on_report(joined, &pool, report)?;
                 }
                 Ok(None)
             }
@@ -461,7 +489,12 @@ fn is_keepalive(request: &v1::JoinPoolRequest) -> bool {
 }
 
 fn sets_value(response: &ResponseKind) -> bool {
-    matches!(response, ResponseKind::Order(order) if !matches!(order.action(), Action::Stop | Action::Forget))
+    let orders = match response {
+        ResponseKind::Order(order) => std::slice::from_ref(order),
+        ResponseKind::Orders(batch) => &batch.orders,
+        _ => &[],
+    };
+    (orders.iter()).any(|order| !matches!(order.action(), Action::Stop | Action::Forget))
 }
 
 fn fenced() -> StreamEnd {

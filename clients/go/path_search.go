@@ -1,0 +1,176 @@
+package quorate
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"quorate/clients/go/internal/wire"
+)
+
+// More than a jumbo frame.
+const paddingBytes = 10_000
+
+// A pathSearch finds a connection on which the leader responds. A slow leader is silent too, and a dial would add to
+// its load. So the search dials only while no replica responds.
+type pathSearch struct {
+	topology *topology
+	leader   uint64
+	// The connection in doubt, or nil.
+	current *connection
+}
+
+type foundPath struct {
+	link *connection
+	// A new connection to the address of link, or nil. It ends with the search, unless keep returns true.
+	dialled *connection
+	keep    func() bool
+	took    time.Duration
+}
+
+// check returns when the leader responds on the current connection, or the route has changed.
+func (s pathSearch) check(ctx context.Context, wait time.Duration, changed <-chan struct{}) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		sleep(ctx, forever, changed)
+		cancel()
+	}()
+	t, found, probed := s.topology, make(chan foundPath, 1), &sync.Map{}
+	if s.current != nil {
+		go func() {
+			s.confirm(ctx)
+			cancel()
+		}()
+	} else if !t.hadDirectPath.Load() {
+		// The members' own addresses get one chance. Later, a client behind a load balancer waits for none.
+		sleep(ctx, patience-time.Since(t.firstLeaderAt), nil)
+		s.startProbes(ctx, probed, found)
+	}
+	go func() {
+		s.waitForSilence(ctx, wait)
+		s.startTrials(ctx, probed, found)
+	}()
+	for {
+		select {
+		case path := <-found:
+			if s.current != nil {
+				// A leader that has just woken up responds on all connections, in any order.
+				sleepPatiently(ctx, t.pace.limit(probeAfter+2*path.took))
+			}
+			if t.usePath(ctx, s, path) {
+				return
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// confirm returns when the leader responds on the current connection. A proxy can fail one call and pass the next.
+func (s pathSearch) confirm(ctx context.Context) {
+	for ctx.Err() == nil {
+		if s.current.probe(toNode(ctx, s.leader), &wire.ProbePathRequest{}) {
+			s.current.heardAt.setNow()
+			return
+		}
+		sleep(ctx, patience, nil)
+	}
+}
+
+// waitForSilence lets messages prolong the wait only up to a limit, because a path can drop packets in one direction.
+func (s pathSearch) waitForSilence(ctx context.Context, wait time.Duration) {
+	began, wait := time.Now(), s.paced(wait)
+	for ctx.Err() == nil {
+		var heardAfter time.Duration
+		if s.current != nil {
+			heardAfter = max(s.current.heardAt.get().Sub(began), 0)
+		}
+		left := min(heardAfter+wait, patienceMax) - time.Since(began)
+		if left <= 0 {
+			return
+		}
+		sleepPatiently(ctx, left)
+	}
+}
+
+func (s pathSearch) startTrials(ctx context.Context, probed *sync.Map, found chan<- foundPath) {
+	began := time.Now()
+	for round, dials := probeAfter, 0; ctx.Err() == nil; round = min(2*round, redialMax) {
+		limit := s.paced(round)
+		isFollowed := s.waitForFollower(ctx, limit)
+		s.startProbes(ctx, probed, found)
+		// A load balancer may have a replica that forwards better.
+		mayWait := s.topology.hadDirectPath.Load() || time.Since(began) < patienceMax
+		if links := s.topology.links(); !(isFollowed && mayWait) && len(links) > 0 && ctx.Err() == nil {
+			first := max(slices.Index(links, s.current), 0)
+			go s.dial(ctx, links[(first+dials)%len(links)], found)
+			dials++
+		}
+		if isFollowed {
+			sleepPatiently(ctx, limit)
+		}
+	}
+}
+
+// waitForFollower tells whether a replica says in time that it follows this leader. It can also name the next one.
+func (s pathSearch) waitForFollower(ctx context.Context, limit time.Duration) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	followed := make(chan struct{}, 1)
+	for _, link := range s.topology.links() {
+		go link.readHurriedReports(ctx, func(report *wire.Topology) {
+			if s.topology.learnLeader(report); report.Leader.GetNodeId() == s.leader {
+				notify(followed)
+				cancel()
+			}
+		})
+	}
+	sleepPatiently(ctx, limit)
+	return len(followed) > 0
+}
+
+// startProbes keeps at most one probe in flight on each other connection.
+func (s pathSearch) startProbes(ctx context.Context, probed *sync.Map, found chan<- foundPath) {
+	for _, link := range s.topology.links() {
+		if _, isProbed := probed.LoadOrStore(link, true); !isProbed && link != s.current && ctx.Err() == nil {
+			go func() {
+				defer probed.Delete(link)
+				if began := time.Now(); s.carriesLargePackets(ctx, link) {
+					offer(found, foundPath{link: link, took: time.Since(began)})
+				}
+			}()
+		}
+	}
+}
+
+func (s pathSearch) dial(ctx context.Context, link *connection, found chan<- foundPath) {
+	began, dialer := time.Now(), s.topology.dialer(link.address)
+	dialer.direct = link.direct
+	lifetime, end := context.WithCancel(s.topology.ctx)
+	keep := context.AfterFunc(ctx, end)
+	limit := time.AfterFunc(timeout, end)
+	conn, err := dialer.connect(lifetime)
+	if err != nil {
+		return
+	}
+	conn.disconnect = end
+	context.AfterFunc(lifetime, conn.close)
+	// The old connection may lead to a frozen leader, and so hide its successor.
+	if (s.topology.isNewer(conn.firstReport) || s.carriesLargePackets(lifetime, conn)) && limit.Stop() {
+		offer(found, foundPath{link, conn, keep, time.Since(began)})
+	}
+}
+
+func (s pathSearch) carriesLargePackets(ctx context.Context, link *connection) bool {
+	request := &wire.ProbePathRequest{Padding: make([]byte, paddingBytes)}
+	if s.current != nil {
+		request.Replaces = s.current.id
+	}
+	return link.probe(toNode(ctx, s.leader), request)
+}
+
+func (s pathSearch) paced(wait time.Duration) time.Duration {
+	return max(s.topology.pace.limit(wait), probeAfter)
+}
