@@ -138,7 +138,7 @@ func (c *connection) openWatch(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := c.reports.SendMsg(&wire.WatchTopologyRequest{}); err != nil {
+	if err := c.reports.SendMsg(&wire.WatchTopologyRequest{AllowsRest: true}); err != nil {
 		return err
 	}
 	if err := c.readReport(c.firstReport); err != nil {

@@ -79,28 +79,21 @@ func TestAnotherWorkerFollowsTheOldLeadersRedirectWithoutHurry(t *testing.T) {
 func TestTheWaitForTheStaggerCountsTowardsThePause(t *testing.T) {
 	const window = time.Hour
 	s := &session{TTL: 6 * window, conn: newFake(t, Config{}).conn, resumeWithin: window}
-	ended, cancel := context.WithCancel(context.Background())
-	cancel()
-	pauseAfter := func(waited time.Duration) time.Duration { return window - s.pause(ended, time.Now().Add(-waited)) }
+	pauseAfter := func(waited time.Duration) time.Duration { return s.pause(time.Now().Add(-waited)) }
 	equal(t, pauseAfter(0) > 0, true)
 	equal(t, pauseAfter(window), 0)
 	s.conn.topology.beginWait()
 	equal(t, pauseAfter(window) >= headStart, true)
 }
 
-func TestALeaderIsNotProbedWhileItResumesTheSessions(t *testing.T) {
+func TestAWorkerWithoutCallsWaitsLongBeforeItAsksOtherReplicas(t *testing.T) {
 	t.Parallel()
-	s := newScripted(t, Worker{TTL: 6 * time.Second}, func(f *fake) { f.isLeaderSlow.Store(true) })
-	s.receive()
-	s.send(&wire.JoinPoolResponse{KeptAlive: &wire.KeptAlive{ResumeWithinMs: 1000}})
-	s.order(wire.RunOrder_ACTION_RUN, "a")
-	s.nextReport()
-	elected := time.Now()
-	s.elect(2, 2)
-	s.at(2)
-	before := s.heldProbes.Load()
-	s.await(func() bool { return s.heldProbes.Load() > before })
-	equal(t, time.Since(elected) > time.Second, true)
+	began := time.Now()
+	s := newScripted(t, Worker{TTL: 18 * time.Second}, func(f *fake) { f.isLeaderSlow.Store(true) })
+	s.await(func() bool { return s.heldProbes.Load() > 1 })
+	// The first keepalive, half of its interval, and the wait for silence.
+	equal(t, time.Since(began) > 4500*time.Millisecond+patienceMax, true)
+	equal(t, s.watches.Load(), 3)
 }
 
 func TestADeadFollowerIsDialledOnceAndThenLeftAlone(t *testing.T) {

@@ -12,11 +12,11 @@ type pace struct {
 	deadlines sync.Map
 }
 
-// limit allows a quarter of the time until the next deadline. After a deadline, haste saves no item.
+// limit allows half of the time until the next deadline. After a deadline, haste saves no item.
 func (p *pace) limit(wait time.Duration) time.Duration {
 	for _, deadline := range p.deadlines.Range {
 		if left := time.Until(deadline.(time.Time)); left > 0 {
-			wait = min(wait, left/4)
+			wait = min(wait, left/2)
 		}
 	}
 	return wait

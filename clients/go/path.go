@@ -16,7 +16,7 @@ func (t *topology) checkPaths(ctx context.Context, leader uint64) {
 		route, changed := t.currentRoute()
 		search := pathSearch{topology: t, leader: leader}
 		if route != nil {
-			if sleep(ctx, t.pace.limit(wait/2), changed) || !route.waitUntilOverdue(ctx, changed) {
+			if sleep(ctx, probeAfter, changed) || !route.waitUntilOverdue(ctx, changed) {
 				continue
 			}
 			search.current = route.link
@@ -25,7 +25,8 @@ func (t *topology) checkPaths(ctx context.Context, leader uint64) {
 			wait = patience
 		}
 		began := time.Now()
-		search.check(ctx, wait, changed)
+		search.patience = wait
+		search.check(ctx, changed)
 		if route != nil {
 			// A leader that was slow will be so again, and a large call needs time to pass a slow link.
 			wait, checkedAt = min(max(2*time.Since(began), patience), patienceMax), time.Now()

@@ -19,6 +19,8 @@ type pathSearch struct {
 	leader   uint64
 	// The connection in doubt, or nil.
 	current *connection
+	// The wait for silence while a call waits.
+	patience time.Duration
 }
 
 type foundPath struct {
@@ -30,7 +32,7 @@ type foundPath struct {
 }
 
 // check returns when the leader responds on the current connection, or the route has changed.
-func (s pathSearch) check(ctx context.Context, wait time.Duration, changed <-chan struct{}) {
+func (s pathSearch) check(ctx context.Context, changed <-chan struct{}) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -49,7 +51,7 @@ func (s pathSearch) check(ctx context.Context, wait time.Duration, changed <-cha
 		s.startProbes(ctx, probed, found)
 	}
 	go func() {
-		s.waitForSilence(ctx, wait)
+		s.waitForSilence(ctx)
 		s.startTrials(ctx, probed, found)
 	}()
 	for {
@@ -80,36 +82,45 @@ func (s pathSearch) confirm(ctx context.Context) {
 }
 
 // waitForSilence lets messages prolong the wait only up to a limit, because a path can drop packets in one direction.
-func (s pathSearch) waitForSilence(ctx context.Context, wait time.Duration) {
-	began, wait := time.Now(), s.paced(wait)
+func (s pathSearch) waitForSilence(ctx context.Context) {
+	began, longest := time.Now(), s.paced(patienceMax)
 	for ctx.Err() == nil {
 		var heardAfter time.Duration
 		if s.current != nil {
 			heardAfter = max(s.current.heardAt.get().Sub(began), 0)
 		}
-		left := min(heardAfter+wait, patienceMax) - time.Since(began)
+		left := min(heardAfter+s.silence(), longest) - time.Since(began)
 		if left <= 0 {
 			return
 		}
-		sleepPatiently(ctx, left)
+		// A call may begin to wait meanwhile.
+		sleepPatiently(ctx, min(left, patience))
 	}
+}
+
+// A client that only keeps sessions loses nothing by waiting, and a whole fleet's dials would add to an overload.
+func (s pathSearch) silence() time.Duration {
+	if s.topology.isHurried() {
+		return s.patience
+	}
+	return patienceMax
 }
 
 func (s pathSearch) startTrials(ctx context.Context, probed *sync.Map, found chan<- foundPath) {
 	began := time.Now()
-	for round, dials := probeAfter, 0; ctx.Err() == nil; round = min(2*round, redialMax) {
-		limit := s.paced(round)
-		isFollowed := s.waitForFollower(ctx, limit)
+	for round, dials := s.silence()/2, 0; ctx.Err() == nil; round = min(2*round, redialMax) {
+		isFollowed := s.waitForFollower(ctx, s.paced(round))
 		s.startProbes(ctx, probed, found)
 		// A load balancer may have a replica that forwards better.
-		mayWait := s.topology.hadDirectPath.Load() || time.Since(began) < patienceMax
+		mayWait := s.topology.hadDirectPath.Load() || time.Since(began) < s.paced(patienceMax)
 		if links := s.topology.links(); !(isFollowed && mayWait) && len(links) > 0 && ctx.Err() == nil {
 			first := max(slices.Index(links, s.current), 0)
+			s.topology.redialOthers(nil)
 			go s.dial(ctx, links[(first+dials)%len(links)], found)
 			dials++
 		}
 		if isFollowed {
-			sleepPatiently(ctx, limit)
+			sleepPatiently(ctx, s.paced(round))
 		}
 	}
 }

@@ -82,8 +82,9 @@ func TestAClientBehindALoadBalancerDoesNotDialWhileItsReplicaFollowsTheLeader(t 
 	t.Parallel()
 	f := newFake(t, Config{}, func(f *fake) {
 		f.hidesMembers = true
-		f.failingForwards.Store(4)
+		f.failingForwards.Store(2)
 	})
+	f.conn.topology.beginWait()
 	route := f.conn.topology.wait(f.ctx)
 	equal(t, route != nil && route.isDetour, true)
 	equal(t, f.watches.Load(), 1)

@@ -36,16 +36,18 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 			failingSince, warned, hasResponded = time.Now(), false, true
 			if time.Since(began) > redial {
 				delay = 0
-				t.hurryIfAlone(r)
+				if len(t.links()) == 0 {
+					t.redialOthers(r)
+				}
 			}
 		}
 		delay = nextRedial(delay, len(t.links()) > 0)
+		wake := r.redial
 		// Behind a load balancer, the members' own addresses usually never work.
 		if !hasResponded && !t.hadDirectPath.Load() && !slices.Contains(t.seeds, address) {
-			sleep(ctx, jitter(delay)*(redialHidden/redialMax), nil)
-		} else {
-			sleep(ctx, jitter(delay), r.redial)
+			wake = nil
 		}
+		sleep(ctx, jitter(delay), wake)
 	}
 }
 
@@ -55,7 +57,7 @@ func nextRedial(last time.Duration, anotherResponds bool) time.Duration {
 	case last == 0:
 		return redialMin
 	case anotherResponds:
-		return redialMax
+		return min(max(2*last, redialMax), idleMax)
 	}
 	return min(2*last, redial)
 }
@@ -65,16 +67,21 @@ func (t *topology) watch(ctx context.Context, conn *connection, r *replica) *con
 	// The route must end before the connection closes, so that its calls fail as they do in a failover.
 	defer conn.close()
 	defer context.AfterFunc(ctx, conn.disconnect)()
-	var reportedAt instant
+	var dueAt instant
 	silent := time.AfterFunc(timeout, func() {
 		// If this process was paused, a report may lie unread.
-		if sleepPatiently(ctx, patience); time.Since(reportedAt.get()) > timeout {
+		if sleepPatiently(ctx, patience); time.Now().After(dueAt.get()) {
 			conn.disconnect()
 		}
 	})
 	defer silent.Stop()
-	for report := conn.firstReport; ; silent.Reset(timeout) {
-		reportedAt.setNow()
+	for report := conn.firstReport; ; {
+		limit := timeout
+		if report.NodeId != report.Leader.GetNodeId() && soleOwner(conn.address, report.Members) != nil {
+			limit = idleMax
+		}
+		dueAt.set(time.Now().Add(limit))
+		silent.Reset(limit)
 		err := t.vote.admit(ctx, conn.address, report.ClusterId)
 		if err == nil {
 			err = t.apply(report, conn, r)

@@ -59,7 +59,7 @@ func (s *session) keep(ctx context.Context) error {
 		}
 		stream := &sessionStream{session: s, route: attempt.route}
 		if attempt.route.node != leader {
-			stream.busyFor = s.pause(attempt.ctx, streamEndedAt)
+			sleep(attempt.ctx, s.pause(streamEndedAt), nil)
 		}
 		err = stream.run(attempt.ctx)
 		attempt.cancel()
@@ -102,18 +102,20 @@ func (s *session) isUrgent() bool {
 	return s.keepalive() < patience
 }
 
-// pause spreads the resumes at a new leader. It returns how long that leader may then still be busy with the others.
-func (s *session) pause(ctx context.Context, streamEndedAt time.Time) time.Duration {
+// renewalLate is when the response to an open or a keepalive is late.
+func (s *session) renewalLate() time.Duration {
+	return max(s.keepalive()/2, probeAfter)
+}
+
+// pause spreads the resumes at a new leader.
+func (s *session) pause(streamEndedAt time.Time) time.Duration {
 	window := min(s.resumeWithin, s.keepalive())
 	earliest := min(window/2, headStart)
 	pause := earliest + rand.N(window-earliest+1)
-	if !s.conn.topology.isHurried() {
-		pause = max(pause-time.Since(streamEndedAt), 0)
+	if s.conn.topology.isHurried() {
+		return pause
 	}
-	if sleep(ctx, pause, nil); s.isUrgent() {
-		return 0
-	}
-	return window - pause
+	return max(pause-time.Since(streamEndedAt), 0)
 }
 
 // silenceLimit is how long a stream may be silent while a response is due.

@@ -21,8 +21,6 @@ const runReportsPerBatch = 512
 type sessionStream struct {
 	*session
 	route *route
-	// The extra time for the response to open. Probes would slow down a leader that is still resuming other sessions.
-	busyFor time.Duration
 	// The send time of each open or keep_alive that awaits its response.
 	pending chan time.Time
 	// Runs while a response is due.
@@ -48,13 +46,12 @@ func (s *sessionStream) run(ctx context.Context) error {
 	late := make(chan struct{}, 1)
 	s.pending = make(chan time.Time, keepalivesMax)
 	s.itemReportsWanted = make(chan struct{}, 1)
-	s.overdue = time.AfterFunc(probeAfter, func() {
+	s.overdue = time.AfterFunc(s.renewalLate(), func() {
 		notify(s.route.overdue)
 		notify(late)
 	})
 	defer s.overdue.Stop()
 	s.expectRenewal()
-	s.overdue.Reset(probeAfter + s.busyFor)
 	tasks.Go(func() {
 		if s.waitUntilLost(ctx, late) {
 			s.replacements.Add(1)
@@ -148,7 +145,7 @@ func (s *sessionStream) expectRenewal() {
 		s.quietSince.setNow()
 	}
 	if s.pending <- time.Now(); len(s.pending) == 1 {
-		s.overdue.Reset(probeAfter)
+		s.overdue.Reset(s.renewalLate())
 	}
 }
 
@@ -159,12 +156,12 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
 	}
 	sentAt := <-s.pending
 	if s.overdue.Stop(); len(s.pending) > 0 {
-		s.overdue.Reset(probeAfter)
+		s.overdue.Reset(s.renewalLate())
 	}
+	deadline := sentAt.Add(s.TTL * 2 / 3)
+	s.conn.topology.pace.deadlines.Store(s.session, deadline)
 	if !s.AllowOverlap {
-		deadline := sentAt.Add(s.TTL * 2 / 3)
 		s.runs.extend(deadline)
-		s.conn.topology.pace.deadlines.Store(s.session, deadline)
 	}
 	s.warning.Reset(s.keepalive() + warningInterval)
 	s.resumeWithin = time.Duration(resumeWithinMs) * time.Millisecond

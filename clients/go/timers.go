@@ -12,7 +12,7 @@ const (
 	redialMin     = 20 * time.Millisecond
 	redial        = time.Second
 	redialMax     = 5 * time.Second
-	redialHidden  = time.Minute
+	idleMax       = 30 * time.Second
 	seedWait      = time.Second
 	loginPause    = time.Second
 	loginPauseMax = 30 * time.Second

@@ -19,7 +19,7 @@ func TestTheTimersAreThoseOfTheManual(t *testing.T) {
 		"redial_min":      redialMin,
 		"redial":          redial,
 		"redial_max":      redialMax,
-		"redial_hidden":   fmt.Sprint(redialHidden.Seconds(), "s"),
+		"idle_max":        idleMax,
 		"seed_wait":       seedWait,
 		"login_pause":     loginPause,
 		"login_pause_max": loginPauseMax,
@@ -51,7 +51,7 @@ func TestAStarvedClientWaitsAgainButNotForever(t *testing.T) {
 }
 
 func TestRedialsAreRareWhileAnotherReplicaResponds(t *testing.T) {
-	for responds, want := range map[bool]string{true: "[20ms 5s 5s 5s 5s 5s 5s]", false: "[20ms 40ms 80ms 160ms 320ms 640ms 1s]"} {
+	for responds, want := range map[bool]string{true: "[20ms 5s 10s 20s 30s 30s 30s]", false: "[20ms 40ms 80ms 160ms 320ms 640ms 1s]"} {
 		var delays []time.Duration
 		for delay := nextRedial(0, responds); len(delays) < 7; delay = nextRedial(delay, responds) {
 			delays = append(delays, delay)

@@ -298,15 +298,12 @@ func (t *topology) lose(r *replica, why error) (successor *connection) {
 	return successor
 }
 
-// hurryIfAlone dials the other addresses if no replica is left to name the next leader.
-func (t *topology) hurryIfAlone(r *replica) {
-	if len(t.links()) > 0 {
-		return
-	}
+// redialOthers dials the addresses without a connection, for when no replica is left to name the next leader.
+func (t *topology) redialOthers(r *replica) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, other := range t.replicas {
-		if other != r {
+		if other != r && other.conn == nil {
 			notify(other.redial)
 		}
 	}

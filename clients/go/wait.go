@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"sync/atomic"
 	"time"
 )
@@ -25,7 +26,10 @@ func sleep(ctx context.Context, delay time.Duration, wake <-chan struct{}) (isEa
 func sleepPatiently(ctx context.Context, delay time.Duration) {
 	extendWhileStarved(max(delay, 0), func(delay time.Duration) time.Duration {
 		began := time.Now()
-		sleep(ctx, delay, nil)
+		if !sleep(ctx, delay, nil) {
+			// A timer overtakes the goroutines that wait for a processor, such as those that read responses.
+			runtime.Gosched()
+		}
 		return time.Since(began)
 	})
 }
@@ -49,8 +53,12 @@ type instant struct {
 	sinceStart atomic.Int64
 }
 
+func (i *instant) set(at time.Time) {
+	i.sinceStart.Store(int64(at.Sub(processStart)))
+}
+
 func (i *instant) setNow() {
-	i.sinceStart.Store(int64(time.Since(processStart)))
+	i.set(time.Now())
 }
 
 func (i *instant) get() time.Time {

@@ -69,10 +69,8 @@ def test_the_wait_for_the_stagger_counts_towards_the_pause(monkeypatch, waited, 
     monkeypatch.setattr(time, "monotonic", lambda: 100)
     failover.on_stream_end()
     monkeypatch.setattr(time, "monotonic", lambda: 100 + waited)
-    probe_after = asyncio.run(failover.pause(topology, SimpleNamespace(node_id=2)))
+    asyncio.run(failover.pause(topology, SimpleNamespace(node_id=2)))
     assert slept[0] >= HEAD_START_SECONDS if pauses else slept[0] == 0
-    # The leader is not probed before its window for resumes is over.
-    assert slept[0] + probe_after == pytest.approx(20 + timers.PROBE_AFTER)
 
 
 def test_a_dead_follower_is_dialled_once_and_then_left_alone(monkeypatch):

@@ -55,7 +55,7 @@ def test_a_call_that_stalls_at_the_leader_is_resent_through_another_replica():
 def test_a_client_behind_a_load_balancer_does_not_dial_while_its_replica_follows_the_leader():
     async def run():
         fake = Fake()
-        seed, fake.failing_probes = fake.addresses[3], 4
+        seed, fake.failing_probes = fake.addresses[3], 2
         fake.addresses = dict.fromkeys(fake.addresses, "127.0.0.1:1")
         fake.elect(1, 1)
         async with asyncio.timeout(60), contextlib.AsyncExitStack() as stack:
@@ -63,7 +63,8 @@ def test_a_client_behind_a_load_balancer_does_not_dial_while_its_replica_follows
                 await server.start()
                 stack.push_async_callback(server.stop, None)
             channel = await stack.enter_async_context(LeaderChannel(seed))
-            assert (await channel._topology.wait_for_leader()).is_detour
+            with channel._topology.hurry.waiting():
+                assert (await channel._topology.wait_for_leader()).is_detour
         assert (fake.failing_probes, fake.watches) == (0, 1)
 
     asyncio.run(run())

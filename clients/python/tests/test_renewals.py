@@ -10,7 +10,7 @@ from quorate_worker.renewals import Renewals
 def watch(heard_at):
     connection = SimpleNamespace(address="leader:1", heard_at=heard_at)
     route = SimpleNamespace(connection=connection, overdue=asyncio.Event())
-    return asyncio.create_task(Renewals(route, probe_after=0).wait_until_lost(SimpleNamespace(route=route), lambda: 0.01))
+    return asyncio.create_task(Renewals(route, ttl=1).wait_until_lost(SimpleNamespace(route=route), lambda: 0.01))
 
 
 def test_a_silent_leader_is_logged(caplog):

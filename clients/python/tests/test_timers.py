@@ -41,7 +41,7 @@ def test_a_starved_client_waits_again_but_not_forever(monkeypatch, late_waits, e
 
 
 @pytest.mark.parametrize(
-    ("another_responds", "delays"), [(True, [0.02, 1, 2, 4, 5, 5]), (False, [0.02, 0.04, 0.08, 0.16, 0.32, 0.64, 1, 1])]
+    ("another_responds", "delays"), [(True, [0.02, 5, 10, 20, 30, 30, 30]), (False, [0.02, 0.04, 0.08, 0.16, 0.32, 0.64, 1, 1])]
 )
 def test_redials_are_rare_while_another_replica_responds(another_responds, delays):
     assert [next_redial(last, another_responds) for last in [0, *delays[:-1]]] == delays

@@ -11,13 +11,18 @@ pub(crate) const TIMER_SLACK: Duration = Duration::from_millis(100);
 pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);
 pub(crate) const REDIAL: Duration = Duration::from_secs(1);
 pub(crate) const REDIAL_MAX: Duration = Duration::from_secs(5);
-pub(crate) const REDIAL_HIDDEN_FACTOR: u32 = 12;
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) const LOGIN_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) const LOGIN_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) fn keepalive(ttl: Duration) -> Duration {
     ttl / 6
+}
+
+/// When the response to a session's `open` or keepalive is late.
+pub(crate) fn renewal_late(ttl: Duration) -> Duration {
+    PROBE_AFTER.max(keepalive(ttl) / 2)
 }
 
 pub(crate) fn stream_silence(ttl: Duration) -> Duration {
@@ -62,7 +67,7 @@ mod tests {
             ("redial_min", REDIAL_MIN),
             ("redial", REDIAL),
             ("redial_max", REDIAL_MAX),
-            ("redial_hidden", REDIAL_HIDDEN_FACTOR * REDIAL_MAX),
+            ("idle_max", IDLE_MAX),
             ("seed_wait", quorate_types::SEED_WAIT),
             ("login_pause", LOGIN_PAUSE),
             ("login_pause_max", LOGIN_PAUSE_MAX),

@@ -188,7 +188,10 @@ impl Http2Connection {
     pub(crate) async fn read_report(&self) -> Result<ReplicaReport, String> {
         let read = async {
             // `hurried` asks for updates without the delay that staggers them over many listeners.
-            let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));
+            let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest {
+                hurried: true,
+                ..Default::default()
+            })));
             let response = self.call(TOPOLOGY_PATH, HeaderMap::new(), request).await?;
             let headers = response.headers().clone();
             let message = grpc::responses(response)

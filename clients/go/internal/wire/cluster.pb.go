@@ -24,6 +24,7 @@ const (
 type WatchTopologyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hurried       bool                   `protobuf:"varint,1,opt,name=hurried,proto3" json:"hurried,omitempty"`
+	AllowsRest    bool                   `protobuf:"varint,2,opt,name=allows_rest,json=allowsRest,proto3" json:"allows_rest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -61,6 +62,13 @@ func (*WatchTopologyRequest) Descriptor() ([]byte, []int) {
 func (x *WatchTopologyRequest) GetHurried() bool {
 	if x != nil {
 		return x.Hurried
+	}
+	return false
+}
+
+func (x *WatchTopologyRequest) GetAllowsRest() bool {
+	if x != nil {
+		return x.AllowsRest
 	}
 	return false
 }
@@ -381,9 +389,11 @@ var File_quorate_goclient_cluster_proto protoreflect.FileDescriptor
 
 const file_quorate_goclient_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x1equorate/goclient/cluster.proto\x12\x10quorate.goclient\"0\n" +
+	"\x1equorate/goclient/cluster.proto\x12\x10quorate.goclient\"Q\n" +
 	"\x14WatchTopologyRequest\x12\x18\n" +
-	"\ahurried\x18\x01 \x01(\bR\ahurried\"\xb0\x01\n" +
+	"\ahurried\x18\x01 \x01(\bR\ahurried\x12\x1f\n" +
+	"\vallows_rest\x18\x02 \x01(\bR\n" +
+	"allowsRest\"\xb0\x01\n" +
 	"\bTopology\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x17\n" +

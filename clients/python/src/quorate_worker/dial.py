@@ -122,8 +122,9 @@ class Dialer:
 
 
 async def _open_watch(channel: grpc.aio.Channel, address: str) -> Connection:
+    request = WatchTopologyRequest(allows_rest=True)
     with if_closed_raise(ConnectionError):
-        reports = ClusterStub(channel).WatchTopology(WatchTopologyRequest(), metadata=(of_process(), dialled(address)))
+        reports = ClusterStub(channel).WatchTopology(request, metadata=(of_process(), dialled(address)))
         first_report = await _read_report(reports)
         headers = await reports.initial_metadata()
     connection_id = int(headers.get("quorate-connection-id") or 0)

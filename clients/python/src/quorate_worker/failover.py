@@ -25,14 +25,12 @@ class Failover:
     def on_stream_end(self) -> None:
         self._stream_ended_at = time.monotonic()
 
-    async def pause(self, topology: Topology, route: Route) -> float:
-        """Spreads the resumes at a new leader. Returns the seconds after which the response to `open` is late."""
+    async def pause(self, topology: Topology, route: Route) -> None:
+        """Spreads the resumes at a new leader."""
         former_id, self._leader_id = self._leader_id, route.node_id
         if route.node_id == former_id or not self._window:
-            return timers.PROBE_AFTER
+            return
         pause = random.uniform(min(self._window / 2, HEAD_START_SECONDS), self._window)
         if not topology.hurry.is_on:
             pause = max(pause - (time.monotonic() - self._stream_ended_at), 0)
         await asyncio.sleep(pause)
-        # Probes would slow down a leader that is still resuming the other sessions.
-        return timers.PROBE_AFTER + (0 if self.is_urgent else self._window - pause)

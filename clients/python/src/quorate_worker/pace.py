@@ -13,7 +13,7 @@ class Pace:
         self.deadlines: WeakKeyDictionary[object, float] = WeakKeyDictionary()
 
     def limit(self, seconds: float) -> float:
-        """Allows a quarter of the time until the next deadline. After a deadline, haste saves no item."""
+        """Allows half of the time until the next deadline. After a deadline, haste saves no item."""
         now = asyncio.get_running_loop().time()
-        shares = [(deadline - now) / 4 for deadline in self.deadlines.values() if deadline > now]
+        shares = [(deadline - now) / 2 for deadline in self.deadlines.values() if deadline > now]
         return min([seconds, *shares])

@@ -6,7 +6,7 @@ A slow leader is silent too, and a dial would add to its load. So the search dia
 import asyncio
 import contextlib
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -14,6 +14,7 @@ from quorate.v1.cluster_pb2 import Topology
 
 from . import timers
 from .dial import FAILURES, Connection, Dialer
+from .hurry import Hurry
 from .pace import Pace
 from .waiting import first_of, sleep_patiently, until
 
@@ -32,6 +33,7 @@ class Replicas(Protocol):
     # Whether any member has ever responded at an address of its own.
     had_direct_path: bool
     first_leader_at: float
+    hurry: Hurry
     pace: Pace
 
     def connections(self) -> list[Connection]: ...
@@ -41,6 +43,8 @@ class Replicas(Protocol):
     def is_newer(self, report: Topology) -> bool: ...
 
     def learn_leader(self, report: Topology) -> None: ...
+
+    def redial_others(self) -> None: ...
 
     def use_path(self, found: Found, current: Connection | None) -> bool: ...
 
@@ -89,31 +93,37 @@ class PathSearch:
             # The members' own addresses get one chance. Later, a client behind a load balancer waits for none.
             await asyncio.sleep(self._replicas.first_leader_at + timers.PATIENCE - time.monotonic())
             self._start_probes()
-        await self._wait_for_silence(self._paced(patience))
-        began, round_seconds, dials = time.monotonic(), timers.PROBE_AFTER, 0
+
+        def silence() -> float:
+            # A client that only keeps sessions loses nothing by waiting, and a fleet's dials would add to an overload.
+            return patience if self._replicas.hurry.is_on else timers.PATIENCE_MAX
+
+        await self._wait_for_silence(silence)
+        began, round_seconds, dials = time.monotonic(), silence() / 2, 0
         while True:
-            limit = self._paced(round_seconds)
-            is_followed = await self._wait_for_follower(limit)
+            is_followed = await self._wait_for_follower(self._paced(round_seconds))
             self._start_probes()
             # A load balancer may have a replica that forwards better.
-            may_wait = self._replicas.had_direct_path or time.monotonic() - began < timers.PATIENCE_MAX
+            may_wait = self._replicas.had_direct_path or time.monotonic() - began < self._paced(timers.PATIENCE_MAX)
             links = sorted(self._replicas.connections(), key=lambda link: link is not self._current)
             if links and not (is_followed and may_wait):
+                self._replicas.redial_others()
                 self._start(self._dial(links[dials % len(links)]))
                 dials += 1
             if is_followed:
-                await sleep_patiently(limit)
+                await sleep_patiently(self._paced(round_seconds))
             round_seconds = min(2 * round_seconds, timers.REDIAL_MAX)
 
-    async def _wait_for_silence(self, seconds: float) -> None:
+    async def _wait_for_silence(self, seconds: Callable[[], float]) -> None:
         """Messages prolong the wait only up to a limit, because a path can drop packets in one direction."""
-        began = time.monotonic()
+        began, longest = time.monotonic(), self._paced(timers.PATIENCE_MAX)
         while True:
             heard_at = max(self._current.heard_at, began) if self._current else began
-            left = min(heard_at + seconds, began + timers.PATIENCE_MAX) - time.monotonic()
+            left = min(heard_at + seconds(), began + longest) - time.monotonic()
             if left <= 0:
                 return
-            await sleep_patiently(left)
+            # A call may begin to wait meanwhile.
+            await sleep_patiently(min(left, timers.PATIENCE))
 
     async def _wait_for_follower(self, seconds: float) -> bool:
         """Whether a replica says in time that it follows this leader. It can also name the next one."""

@@ -170,14 +170,14 @@ class PoolSession:
     async def _attach(self, topology: Topology, route: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if another stream should follow."""
         headers = (*headers, of_process(), ("quorate-digest", "1"), ("quorate-reports-and-values", "1"), *self._headers)
-        probe_after = await self._failover.pause(topology, route)
+        await self._failover.pause(topology, route)
         window = 0
         if self._keeps_deadline:
             # A renewal has half of the TTL before the deadline passes.
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
             headers += (("quorate-deadline", "1"), ("quorate-order-window", str(window)))
         interval = self._ttl / timers.KEEPALIVE_DIVISOR
-        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, probe_after)
+        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, self._ttl)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
         try:
             async with until(partial(renewals.wait_until_lost, topology, self._silence_limit)):
@@ -242,8 +242,8 @@ class PoolSession:
 
     def _renewed(self, topology: Topology, sent_at: float, resume_within_ms: int) -> None:
         self._failover.on_renewed(resume_within_ms)
+        deadline = topology.pace.deadlines[self] = sent_at + self._ttl * 2 / 3
         if self._keeps_deadline:
-            deadline = topology.pace.deadlines[self] = sent_at + self._ttl * 2 / 3
             self.runs.extend(deadline)
 
     def _wake_outbox(self) -> None:

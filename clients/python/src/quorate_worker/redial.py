@@ -21,7 +21,9 @@ def next_redial(last: float, another_responds: bool) -> float:
     """There is no hurry while another replica responds, because that one names the next leader."""
     if not last:
         return timers.REDIAL_MIN
-    return timers.REDIAL_MAX if another_responds else min(2 * last, timers.REDIAL)
+    if another_responds:
+        return min(max(2 * last, timers.REDIAL_MAX), timers.IDLE_MAX)
+    return min(2 * last, timers.REDIAL)
 
 
 class Redialer:
@@ -63,7 +65,7 @@ class Redialer:
             delay = next_redial(delay, self._any_responds())
             # Behind a load balancer, the members' own addresses usually never work.
             if not has_responded and self._may_be_hidden():
-                await asyncio.sleep(jitter(delay) * timers.REDIAL_HIDDEN / timers.REDIAL_MAX)
+                await asyncio.sleep(jitter(delay))
             else:
                 await wait_at_most(self.hurry, jitter(delay))
             self.hurry.clear()

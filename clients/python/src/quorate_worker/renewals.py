@@ -16,17 +16,18 @@ log = logging.getLogger(__name__)
 class Renewals:
     """Create it just before `open` is sent."""
 
-    def __init__(self, route: Route, probe_after: float) -> None:
+    def __init__(self, route: Route, ttl: float) -> None:
         self._route, self._loop = route, asyncio.get_running_loop()
         # The loop's time of each `open` or `keep_alive` that awaits its response.
         self._sent_at: deque[float] = deque()
         self._late = asyncio.Event()
-        self.on_sent(probe_after)
+        self._late_after = max(ttl / timers.KEEPALIVE_DIVISOR / 2, timers.PROBE_AFTER)
+        self.on_sent()
 
-    def on_sent(self, probe_after: float = timers.PROBE_AFTER) -> None:
+    def on_sent(self) -> None:
         if not self._sent_at:
             self._quiet_since = time.monotonic()
-            self._overdue = self._loop.call_later(probe_after, self._on_overdue)
+            self._overdue = self._loop.call_later(self._late_after, self._on_overdue)
         self._sent_at.append(self._loop.time())
 
     def on_message(self) -> None:
@@ -38,7 +39,7 @@ class Renewals:
         """Returns when the request was sent."""
         self._overdue.cancel()
         if len(self._sent_at) > 1:
-            self._overdue = self._loop.call_later(timers.PROBE_AFTER, self._on_overdue)
+            self._overdue = self._loop.call_later(self._late_after, self._on_overdue)
         return self._sent_at.popleft()
 
     def close(self) -> None:

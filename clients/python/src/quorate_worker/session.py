@@ -97,7 +97,7 @@ class Session:
 
     async def _attach(self, leader: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
-        probe_after = await self._failover.pause(self._coordinator._topology, leader)
+        await self._failover.pause(self._coordinator._topology, leader)
         outbox = self._outbox = asyncio.Queue()
         opening = OpenSession(
             worker=self._worker,
@@ -108,7 +108,7 @@ class Session:
             takes_work=TakeWork(revision=0) if self._handlers else None,
         )
 
-        renewals = Renewals(leader, probe_after)
+        renewals = Renewals(leader, self._ttl)
 
         async def requests() -> AsyncIterator[AttachRequest]:
             yield AttachRequest(open=opening)
@@ -142,12 +142,12 @@ class Session:
 
     def _extend_deadline(self, sent_at: float) -> None:
         """Rule 14."""
+        deadline = self._coordinator._topology.pace.deadlines[self] = sent_at + self._ttl * 2 / 3
         if self._keeps_deadline:
             if self._deadline:
                 self._deadline.cancel()
-            loop, deadline = asyncio.get_running_loop(), sent_at + self._ttl * 2 / 3
+            loop = asyncio.get_running_loop()
             self._deadline, self._is_overdue = loop.call_at(deadline, self._on_deadline), deadline <= loop.time()
-            self._coordinator._topology.pace.deadlines[self] = deadline
 
     def _on_deadline(self) -> None:
         log.warning("the session was not renewed in time; stopping all assignments")

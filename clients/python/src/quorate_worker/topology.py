@@ -189,6 +189,12 @@ class Topology:
             current.disconnect()
         return True
 
+    def redial_others(self, replica: Replica | None = None) -> None:
+        """Dials the addresses without a connection, for when no replica is left to name the next leader."""
+        for other in self._replicas.values():
+            if other is not replica and not other.connection:
+                other.redialer.hurry.set()
+
     def _direct_connection(self) -> Connection | None:
         """By node id, because a seed may be the only address at which this client can reach the leader."""
         found = [each.connection for each in self._replicas.values() if each.node_id == self._leader.node_id]
@@ -230,7 +236,7 @@ class Topology:
             with contextlib.suppress(TimeoutError):
                 async with until(self.changed.wait):
                     if route:
-                        await asyncio.sleep(self.pace.limit(patience / 2))
+                        await asyncio.sleep(timers.PROBE_AFTER)
                         await route.overdue.wait()
                         route.overdue.clear()
                     began = time.monotonic()
@@ -274,7 +280,7 @@ class Topology:
                 self.dialer(address),
                 watch=partial(self._watch, replica=replica),
                 on_failure=partial(self._on_failure, address, replica),
-                on_lost=partial(self._hurry_if_alone, replica),
+                on_lost=partial(self._redial_if_alone, replica),
                 any_responds=lambda: bool(self.connections()),
                 may_be_hidden=lambda: not self.had_direct_path and address not in self._seeds,
             )
@@ -290,7 +296,9 @@ class Topology:
             while not connection.reports.cancelled():
                 await self._vote.admit(connection.address, report.cluster_id)
                 self._apply(report, connection, replica)
-                async with until(partial(sleep_patiently, timers.TIMEOUT)):
+                is_own_address = [member.client_address for member in report.members].count(connection.address) == 1
+                may_rest = is_own_address and report.node_id != report.leader.node_id
+                async with until(partial(sleep_patiently, timers.IDLE_MAX if may_rest else timers.TIMEOUT)):
                     report = await connection.next_report()
         finally:
             # The route must end before its channel closes, so that its calls fail as they do in a failover.
@@ -300,12 +308,9 @@ class Topology:
             self._reroute()
             await connection.close()
 
-    def _hurry_if_alone(self, replica: Replica) -> None:
-        """Dials the other addresses if no replica is left to name the next leader."""
+    def _redial_if_alone(self, replica: Replica) -> None:
         if not self.connections():
-            for other in self._replicas.values():
-                if other is not replica:
-                    other.redialer.hurry.set()
+            self.redial_others(replica)
 
     def _has_other_path(self, node_id: int, replica: Replica) -> bool:
         """A replica at another member's address is kept only as the sole path to it, as through a forwarded port."""

@@ -10,6 +10,7 @@ use quorate_api::v1::join_pool_response::Kind as ResponseKind;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, sleep_until};
 
+use super::deadline::after_renewal;
 use super::monitor::PoolWorkerMonitor;
 use super::opener::{Opener, PoolStream, SessionEnd, StreamEnd, receive};
 use crate::call::{AttemptResult, Router, Target};
@@ -35,6 +36,7 @@ pub(super) struct Connection {
     events: UnboundedSender<Event>,
     monitor: PoolWorkerMonitor,
     timer: SilenceTimer,
+    deadline: Option<Instant>,
 }
 
 impl Connection {
@@ -49,6 +51,7 @@ impl Connection {
             events,
             monitor,
             timer: SilenceTimer::new(ttl),
+            deadline: None,
         }
     }
 
@@ -85,7 +88,7 @@ impl Connection {
             let connected = monitor.mark_connected();
             self.timer.on_opened();
             self.hurry_if_urgent(topology);
-            self.emit(Event::Renewed(stream.sent_at));
+            self.on_renewed(topology, stream.sent_at);
             self.emit(Event::Opened {
                 requests: stream.requests.clone(),
                 digest: stream.digest,
@@ -112,7 +115,7 @@ impl Connection {
                     self.hurry_if_urgent(topology);
                     let _ = stream.requests.send(Some(RequestKind::KeepAlive(v1::KeepAlive {})));
                 }
-                response = receive(&mut stream.responses) => self.on_response(stream, response?),
+                response = receive(&mut stream.responses) => self.on_response(topology, stream, response?),
                 () = self.timer.needs_replacement(topology) => return Ok(()),
             }
         }
@@ -124,13 +127,13 @@ impl Connection {
         }
     }
 
-    fn on_response(&mut self, stream: &mut PoolStream, response: Option<ResponseKind>) {
+    fn on_response(&mut self, topology: &Topology, stream: &mut PoolStream, response: Option<ResponseKind>) {
         self.timer.on_message();
         match response {
             Some(ResponseKind::KeptAlive(kept)) => {
                 stream.resume_within = Duration::from_millis(kept.resume_within_ms);
                 if let Some(sent_at) = self.timer.on_kept_alive() {
-                    self.emit(Event::Renewed(sent_at));
+                    self.on_renewed(topology, sent_at);
                 }
             }
             Some(ResponseKind::Order(order)) => self.emit(Event::Order(order)),
@@ -143,6 +146,14 @@ impl Connection {
             Some(ResponseKind::Drained(_)) => self.emit(Event::Drained),
             Some(ResponseKind::Opened(_) | ResponseKind::Closed(_)) | None => {}
         }
+    }
+
+    fn on_renewed(&mut self, topology: &Topology, sent_at: Instant) {
+        let deadline = after_renewal(sent_at, self.ttl);
+        topology
+            .pace
+            .move_deadline(self.deadline.replace(deadline), deadline);
+        self.emit(Event::Renewed(sent_at));
     }
 
     fn emit(&self, event: Event) {

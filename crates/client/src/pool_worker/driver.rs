@@ -135,9 +135,7 @@ impl Driver {
             }
             Event::Renewed(sent_at) if self.keeps_deadline() => {
                 let ttl = Duration::from_millis(self.open.ttl_ms);
-                let (former, deadline) = (self.runs.deadline(), after_renewal(sent_at, ttl));
-                self.core.topology.pace.move_deadline(former, deadline);
-                self.runs.set_deadline(deadline);
+                self.runs.set_deadline(after_renewal(sent_at, ttl));
             }
             Event::Order(order) if self.cancelled.is_none() => {
                 if let Some(report) = self.runs.on_order(order) {

@@ -19,7 +19,7 @@ use crate::deadline::lenient_timeout;
 use crate::error::{Error, Outcome};
 use crate::session::{CloseReason, Failover, close_reason, resume_delay};
 use crate::status_text::describe_status;
-use crate::timers::{PROBE_AFTER, TIMEOUT};
+use crate::timers::{TIMEOUT, renewal_late};
 use crate::topology::{Route, Topology};
 
 pub(super) const PREPARES_HEADER: &str = "quorate-prepares";
@@ -70,17 +70,12 @@ impl Opener {
             }
             let is_same_leader = last.is_some_and(|last| last.node == route.node);
             let has_standbys = self.metadata.contains_key(PREPARES_HEADER);
-            let (delay, probe_after) = if failures == 0 && (last.is_none() || is_same_leader && has_standbys)
-            {
-                (Duration::ZERO, PROBE_AFTER)
+            let delay = if failures == 0 && (last.is_none() || is_same_leader && has_standbys) {
+                Duration::ZERO
             } else if is_new_version || failures == 0 && !topology.knows_leader() {
-                let delay = failover.delay(topology);
-                (delay, failover.probe_after(delay))
+                failover.delay(topology)
             } else {
-                (
-                    resume_delay(failures, ttl, entropy::random_fraction()),
-                    PROBE_AFTER,
-                )
+                resume_delay(failures, ttl, entropy::random_fraction())
             };
             let AttemptResult::Completed(()) = router.delay_attempt(&route, delay).await else {
                 continue;
@@ -88,7 +83,7 @@ impl Opener {
             failover.on_attempt();
             failures = failures.saturating_add(1);
             match router
-                .run_attempt(&route, Box::pin(self.attempt(topology, &route, probe_after)))
+                .run_attempt(&route, Box::pin(self.attempt(topology, &route, ttl)))
                 .await
             {
                 AttemptResult::Completed(Ok(stream)) => {
@@ -140,7 +135,7 @@ impl Opener {
         &mut self,
         topology: &Topology,
         route: &Route,
-        probe_after: Duration,
+        ttl: Duration,
     ) -> Result<PoolStream, StreamEnd> {
         let sent_at = Instant::now();
         let (requests, outgoing) = unbounded_channel();
@@ -162,7 +157,7 @@ impl Opener {
                 first => (None, first, responses),
             })
         });
-        let first = topology.report_if_overdue_after(probe_after, opening).await;
+        let first = topology.report_if_overdue_after(renewal_late(ttl), opening).await;
         let (digest, first, responses) = first.ok_or_else(|| unavailable("no response in time"))??;
         let Some(ResponseKind::Opened(opened)) = first else {
             return Err(unavailable("the first response was not `opened`"));

@@ -80,10 +80,6 @@ impl Runs {
         }
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        *self.deadline.borrow()
-    }
-
     pub(super) fn set_deadline(&mut self, deadline: Instant) {
         // A thread may have stopped at the former deadline, so its run must not go on.
         if has_passed(self.deadline.send_replace(Some(deadline))) && !self.is_deadline_handled {

@@ -13,7 +13,7 @@ use crate::call::{AttemptResult, Failure, Router};
 use crate::deadline::lenient_timeout;
 use crate::error::Error;
 use crate::status_text::describe_status;
-use crate::timers::TIMEOUT;
+use crate::timers::{TIMEOUT, renewal_late};
 use crate::topology::{Leader, Route, Topology};
 
 /// The capacity of a stream's request queue. Requests are rare, so a full queue means a stuck stream.
@@ -60,15 +60,15 @@ pub(super) fn request(kind: attach_request::Kind) -> v1::AttachRequest {
     v1::AttachRequest { kind: Some(kind) }
 }
 
-/// Opens the session stream to `route`, unless the leader changes meanwhile. A response is late after `probe_after`.
+/// Opens the session stream to `route`, unless the leader changes meanwhile.
 pub(super) async fn attach(
     topology: &Topology,
     router: &mut Router,
     route: Route,
-    probe_after: Duration,
     open: v1::OpenSession,
 ) -> AttachResult {
     let is_resuming = open.session_id != 0;
+    let late = renewal_late(Duration::from_millis(open.ttl_ms));
     let (requests, outgoing) = mpsc::channel(REQUEST_QUEUE_MAX);
     // This cannot fail, because the queue is new and empty.
     let _ = requests.try_send(request(attach_request::Kind::Open(open)));
@@ -82,7 +82,7 @@ pub(super) async fn attach(
             Ok::<_, Status>((responses, first.and_then(|first| first.kind)))
         });
         topology
-            .report_if_overdue_after(probe_after, result)
+            .report_if_overdue_after(late, result)
             .await
             .map(|result| result.map(|(responses, first)| (sent, responses, first)))
     };

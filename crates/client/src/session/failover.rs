@@ -6,7 +6,7 @@ use quorate_host::entropy;
 use tokio::time::Instant;
 
 use super::state::failover_delay;
-use crate::timers::{PATIENCE, PROBE_AFTER, keepalive};
+use crate::timers::{PATIENCE, keepalive};
 use crate::topology::Topology;
 
 /// Whether a session has no time to wait until the replicas have notified all their clients of a new leader.
@@ -49,14 +49,5 @@ impl Failover {
 
     pub(crate) fn on_attempt(&mut self) {
         self.waiting_since = None;
-    }
-
-    /// When the response to an `open` that has followed `delay` is late. Probes would slow down a leader that is
-    /// still resuming the other sessions.
-    pub(crate) fn probe_after(&self, delay: Duration) -> Duration {
-        match self.is_urgent {
-            true => PROBE_AFTER,
-            false => PROBE_AFTER + self.window.saturating_sub(delay),
-        }
     }
 }

@@ -58,13 +58,13 @@ impl KeepaliveTask {
             .with_longer_pause()
             .urgent(is_urgent(self.ttl));
         let end = loop {
+            self.publish();
             match Box::pin(self.serve_and_replace(&mut router, &mut stream)).await {
                 Ok(next) => stream = next,
                 Err(end) => break end,
             }
             self.tracker
                 .on_opened(stream.open_sent_at, Duration::from_millis(stream.opened.ttl_ms));
-            self.publish();
         };
         match end {
             SessionEnd::Fenced => self.mark_fenced(),
@@ -236,10 +236,9 @@ impl KeepaliveTask {
     fn publish(&self) {
         let until = self.tracker.confirmed_until();
         let former = self.confirmed_until.send_replace(until);
-        if let Some(margin) = deadline_margin(&self.worker, self.ttl) {
-            let pace = &self.core.topology.pace;
-            pace.move_deadline(Some(former - margin), until - margin);
-        }
+        let margin = deadline_margin(&self.worker, self.ttl).unwrap_or_default();
+        let pace = &self.core.topology.pace;
+        pace.move_deadline(Some(former - margin), until - margin);
         self.states.send_if_modified(|state| {
             let modified = *state != self.tracker.state();
             *state = self.tracker.state();

@@ -28,7 +28,6 @@ use crate::call::{AttemptResult, Router, Target};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::pages::all_pages;
-use crate::timers::PROBE_AFTER;
 use attach::{AttachResult, SessionStream, attach};
 use keepalive::{CloseRequest, KeepaliveTask};
 use state::SessionTracker;
@@ -165,7 +164,7 @@ impl OpenSession {
             let AttemptResult::Completed(()) = router.delay_attempt(&route, delay).await else {
                 continue;
             };
-            match attach(&core.topology, &mut router, route, PROBE_AFTER, open.clone()).await {
+            match attach(&core.topology, &mut router, route, open.clone()).await {
                 AttachResult::Opened(attached) => return Ok(attached),
                 AttachResult::Retry(why) => *last_error = why,
                 AttachResult::Rejected(error) => return Err(error),

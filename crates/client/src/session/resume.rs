@@ -11,7 +11,6 @@ use super::attach::{AttachResult, SessionStream, attach, request};
 use super::failover::Failover;
 use super::state::resume_delay;
 use crate::call::{AttemptResult, Router};
-use crate::timers::PROBE_AFTER;
 use crate::topology::Topology;
 
 /// Why the client stops keeping a session alive.
@@ -48,22 +47,17 @@ pub(super) async fn resume(
         }
         // Spread out the reconnects only after a leader change. The same leader may have seen the connection close,
         // and then ends the session after a short grace period.
-        let (delay, probe_after) =
-            if failures == 0 && !window.is_zero() && leader_term(topology) != last_leader {
-                let delay = failover.delay(topology);
-                (delay, failover.probe_after(delay))
-            } else {
-                (
-                    resume_delay(failures, ttl, entropy::random_fraction()),
-                    PROBE_AFTER,
-                )
-            };
+        let delay = if failures == 0 && !window.is_zero() && leader_term(topology) != last_leader {
+            failover.delay(topology)
+        } else {
+            resume_delay(failures, ttl, entropy::random_fraction())
+        };
         let AttemptResult::Completed(()) = router.delay_attempt(&route, delay).await else {
             continue;
         };
         failover.on_attempt();
         failures = failures.saturating_add(1);
-        match attach(topology, router, route, probe_after, open.clone()).await {
+        match attach(topology, router, route, open.clone()).await {
             AttachResult::Opened(stream) if is_same_session(&open, &stream.opened) => return Ok(stream),
             AttachResult::Opened(other) => {
                 // The cluster opened a new session instead of resuming this one, so close the new one.

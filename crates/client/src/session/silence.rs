@@ -7,7 +7,7 @@ use quorate_host::entropy;
 use tokio::time::{Instant, sleep_until};
 
 use crate::deadline::LenientDeadline;
-use crate::timers::{PROBE_AFTER, jittered, keepalive, stream_silence};
+use crate::timers::{jittered, keepalive, renewal_late, stream_silence};
 use crate::topology::Topology;
 
 /// Times the keepalives of one session, on each of its streams in turn.
@@ -44,7 +44,7 @@ impl SilenceTimer {
     pub(crate) fn on_keepalive_sent(&mut self) {
         let now = Instant::now();
         self.in_flight.push_back(now);
-        self.probe_at.get_or_insert(now + PROBE_AFTER);
+        self.probe_at.get_or_insert(now + renewal_late(self.ttl));
         if self.silence.is_none() {
             self.restart();
         }

@@ -1,13 +1,13 @@
 //! The delay before reconnecting to an address.
 //!
-//! While no replica responds, the delay is at most [`REDIAL`]. Otherwise all but the first take a few
+//! While no replica responds, the delay is at most [`REDIAL`]. Otherwise all but the first take
 //! seconds, so that reconnecting clients do not slow down the next leader. A connection that breaks at once
 //! counts as refused. If a replica accepts a connection but stays silent, its next timeout is doubled,
 //! because a reconnect storm is the likely cause.
 
 use std::time::Duration;
 
-use crate::timers::{REDIAL, REDIAL_MAX, REDIAL_MIN, jittered};
+use crate::timers::{IDLE_MAX, REDIAL, REDIAL_MAX, REDIAL_MIN, jittered};
 
 const URGENT_DELAY_MAX: Duration = Duration::from_millis(2);
 /// A replica responds at once, so a new connection that is silent for this long is late, and another is dialled.
@@ -52,7 +52,7 @@ impl Backoff {
         self.delay = if is_disconnected || self.delay.is_zero() {
             (2 * self.delay).clamp(REDIAL_MIN, REDIAL)
         } else {
-            REDIAL_MAX
+            (2 * self.delay).clamp(REDIAL_MAX, IDLE_MAX)
         };
         jittered(self.delay, fraction)
     }
@@ -96,8 +96,8 @@ mod tests {
             ),
             (
                 "the delay is longer while another replica responds",
-                &[(BRIEF, false, 1.0); 3],
-                &[20, 5000, 5000],
+                &[(BRIEF, false, 1.0); 7],
+                &[20, 5_000, 10_000, 20_000, 30_000, 30_000, 30_000],
             ),
             ("jitter at most halves the delay", &[(BRIEF, false, 0.0)], &[10]),
             (

@@ -86,7 +86,7 @@ impl Connection {
             let transport = Transport::new(channel, topology.login.clone(), traffic);
             let mut client = v1::cluster_client::ClusterClient::new(transport.clone());
             let opening = async {
-                let mut request = topology.request_of_process(v1::WatchTopologyRequest { hurried: false });
+                let mut request = topology.request_of_process(v1::WatchTopologyRequest::default());
                 let dialled = MetadataValue::from_bytes(address.as_bytes());
                 request.metadata_mut().insert_bin("quorate-dialled-bin", dialled);
                 let (headers, mut reports, _) = client.watch_topology(request).await?.into_parts();

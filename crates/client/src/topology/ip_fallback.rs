@@ -50,7 +50,7 @@ impl Topology {
             .split_at_checked(entropy::random_index(view.routes.len()))?;
         for route in first.iter().chain(later) {
             let mut client = v1::cluster_client::ClusterClient::new(route.transport.clone());
-            let opening = client.watch_topology(v1::WatchTopologyRequest { hurried: false });
+            let opening = client.watch_topology(v1::WatchTopologyRequest::default());
             if let Ok(Ok(response)) = timeout(FALLBACK_TIMEOUT, opening).await
                 && let Some(found) = find_ip(response.metadata(), address)
             {

@@ -51,16 +51,23 @@ impl Topology {
                 let late = || self.hurry_wanted.notified();
                 let idle = async { while timeout(TIMEOUT, late()).await.is_ok() {} };
                 tokio::pin!(idle);
-                while let Some(other) = self.random_non_leader() {
+                let mut changes = self.watch_view();
+                loop {
+                    let Some(other) = self.random_non_leader() else {
+                        tokio::select! {
+                            biased;
+                            () = &mut idle => break,
+                            _ = changes.changed() => continue,
+                        }
+                    };
                     tokio::select! {
                         biased;
+                        () = &mut idle => break,
                         () = self.collect_leader_hints(&other) => {
                             sleep(PAUSE_AFTER_STREAM_END).await;
-                            break;
                         }
                         // A leader cannot report its own death, so switch to another replica.
                         () = self.wait_until_leads(&other) => {}
-                        () = &mut idle => break,
                     }
                 }
                 self.is_hurried.store(false, Ordering::Relaxed);
@@ -92,7 +99,10 @@ impl Topology {
     async fn collect_leader_hints(&self, other: &Route) {
         let mut client = v1::cluster_client::ClusterClient::new(other.transport.clone());
         // `hurried` asks the replica to notify this stream of a new leader before ordinary streams.
-        let request = v1::WatchTopologyRequest { hurried: true };
+        let request = v1::WatchTopologyRequest {
+            hurried: true,
+            ..Default::default()
+        };
         // The error can be ignored: the task that maintains this connection sees it too.
         let Ok(reports) = client.watch_topology(request).await else {
             return;

@@ -22,11 +22,11 @@ impl Pace {
         deadlines.insert(to);
     }
 
-    /// Allows a quarter of the time until the next deadline. After a deadline, haste saves no item.
+    /// Allows half of the time until the next deadline. After a deadline, haste saves no item.
     pub(super) fn limit(&self, wait: Duration) -> Duration {
         let now = Instant::now();
         let next = self.deadlines_after(now).first().copied();
-        next.map_or(wait, |deadline| wait.min((deadline - now) / 4))
+        next.map_or(wait, |deadline| wait.min((deadline - now) / 2))
     }
 
     fn deadlines_after(&self, now: Instant) -> MutexGuard<'_, BTreeSet<Instant>> {
@@ -48,9 +48,9 @@ mod tests {
         assert_eq!(pace.limit(5 * second), 5 * second);
         pace.move_deadline(None, start + 4 * second);
         pace.move_deadline(None, start + 12 * second);
-        assert_eq!(pace.limit(5 * second), second);
-        pace.move_deadline(Some(start + 4 * second), start + 8 * second);
         assert_eq!(pace.limit(5 * second), 2 * second);
+        pace.move_deadline(Some(start + 4 * second), start + 8 * second);
+        assert_eq!(pace.limit(5 * second), 4 * second);
         tokio::time::advance(12 * second).await;
         assert_eq!(pace.limit(5 * second), 5 * second);
     }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::connection::Successor;
 use super::path_search::{Found, PathSearch};
 use super::state::{Link, Topology, TopologyView};
-use crate::timers::{PATIENCE, PATIENCE_MAX, REDIAL_MAX, TIMEOUT};
+use crate::timers::{PATIENCE, PATIENCE_MAX, PROBE_AFTER, REDIAL_MAX, TIMEOUT};
 
 /// Chooses the path to each leader in turn. Never returns.
 pub(super) async fn keep_path(topology: &Topology, network: &Arc<dyn Network>, successor: &Successor) {
@@ -61,7 +61,7 @@ impl PathChooser<'_> {
                 biased;
                 () = self.wait_for_view(|view| self.leader_connection(view).is_none()) => {}
                 () = async {
-                    sleep(self.topology.pace.limit(patience / 2)).await;
+                    sleep(PROBE_AFTER).await;
                     self.topology.overdue_response.notified().await;
                 } => {}
             }
@@ -88,11 +88,9 @@ impl PathChooser<'_> {
             self.leader_connection(now) != current.map(|link| link.id)
                 || (is_balanced && now.newest_connection() > newest)
         };
-        let search = self.search(current);
+        let search = self.search(current, patience);
         let searching = async {
-            if !is_balanced {
-                search.wait_for_silence(patience).await;
-            } else if !self.topology.stays_at_seeds() && self.first_leader_at.elapsed() < PATIENCE {
+            if is_balanced && !self.topology.stays_at_seeds() && self.first_leader_at.elapsed() < PATIENCE {
                 // The members' own addresses get one chance.
                 sleep(PATIENCE.saturating_sub(self.first_leader_at.elapsed())).await;
             }
@@ -133,7 +131,13 @@ impl PathChooser<'_> {
             let (Some(detour), Some(direct)) = links else {
                 continue;
             };
-            if timeout(REDIAL_MAX, self.search(None).carries_large_packets(&direct)).await == Ok(true) {
+            if timeout(
+                REDIAL_MAX,
+                self.search(None, PATIENCE).carries_large_packets(&direct),
+            )
+            .await
+                == Ok(true)
+            {
                 tracing::info!(leader = %direct.address, "the direct path to the leader works again");
                 self.topology.set_path(self.leader, None);
                 // Its calls get time to finish.
@@ -145,12 +149,13 @@ impl PathChooser<'_> {
         }
     }
 
-    fn search<'a>(&'a self, current: Option<&'a Link>) -> PathSearch<'a> {
+    fn search<'a>(&'a self, current: Option<&'a Link>, patience: Duration) -> PathSearch<'a> {
         PathSearch {
             topology: self.topology,
             network: self.network,
             leader: self.leader,
             current,
+            patience,
         }
     }
 

@@ -58,6 +58,8 @@ pub(super) struct PathSearch<'a> {
     pub(super) network: &'a Arc<dyn Network>,
     pub(super) leader: NodeId,
     pub(super) current: Option<&'a Link>,
+    /// The wait for silence while a call waits.
+    pub(super) patience: Duration,
 }
 
 impl<'a> PathSearch<'a> {
@@ -73,19 +75,28 @@ impl<'a> PathSearch<'a> {
     }
 
     /// Data prolongs the wait only up to a limit, because a path can drop large packets in one direction.
-    pub(super) async fn wait_for_silence(self, patience: Duration) {
-        let (began, period) = (Instant::now(), self.paced(patience));
+    async fn wait_for_silence(self) {
+        let (began, longest) = (Instant::now(), self.paced(PATIENCE_MAX));
         loop {
             let heard_at = self.current.and_then(|link| link.breaker.heard_at());
             let heard_at = heard_at.filter(|_| !self.topology.has_candidate());
-            let until = heard_at.map_or(began, |at| at.max(began)) + period;
+            let until = heard_at.map_or(began, |at| at.max(began)) + self.patience();
             let left = until
-                .min(began + PATIENCE_MAX)
+                .min(began + longest)
                 .saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return;
             }
-            lenient_sleep(left).await;
+            // A call may begin to wait meanwhile.
+            lenient_sleep(left.min(PATIENCE)).await;
+        }
+    }
+
+    /// A client that only keeps sessions loses nothing by waiting, and a whole fleet's dials would add to an overload.
+    fn patience(self) -> Duration {
+        match self.topology.is_hurried() || self.topology.has_candidate() {
+            true => self.patience,
+            false => PATIENCE_MAX,
         }
     }
 
@@ -100,19 +111,24 @@ impl<'a> PathSearch<'a> {
     }
 
     async fn find(self, probes_at_once: bool) -> Found {
-        let (mut trials, mut round, mut dials) = (Trials::default(), PROBE_AFTER, 0);
-        let (began, mut pause) = (Instant::now(), Duration::ZERO);
+        let (mut trials, mut dials) = (Trials::default(), 0);
         if probes_at_once {
             self.start_probes(&mut trials);
-            pause = PATIENCE;
         }
+        tokio::select! {
+            biased;
+            found = trials.first_success() => return found,
+            () = self.wait_for_silence() => {}
+        }
+        let (began, mut round, mut pause) = (Instant::now(), self.patience() / 2, Duration::ZERO);
         loop {
-            let limit = self.paced(round);
             let asking = async {
                 if !pause.is_zero() {
                     lenient_sleep(pause).await;
                 }
-                lenient_timeout(limit, self.wait_for_follower()).await.is_some()
+                lenient_timeout(self.paced(round), self.wait_for_follower())
+                    .await
+                    .is_some()
             };
             let is_followed = tokio::select! {
                 biased;
@@ -120,11 +136,16 @@ impl<'a> PathSearch<'a> {
                 is_followed = asking => is_followed,
             };
             self.start_probes(&mut trials);
-            pause = if is_followed { limit } else { Duration::ZERO };
+            pause = if is_followed {
+                self.paced(round)
+            } else {
+                Duration::ZERO
+            };
             // A load balancer may have a replica that forwards better.
-            let may_wait = self.topology.had_direct_path() || began.elapsed() < PATIENCE_MAX;
+            let may_wait = self.topology.had_direct_path() || began.elapsed() < self.paced(PATIENCE_MAX);
             let mut links = self.topology.links();
             if !(is_followed && may_wait) && !links.is_empty() {
+                self.topology.redial_others();
                 links.sort_by_key(|link| !self.is_current(link));
                 let link = links.swap_remove(dials % links.len());
                 trials
@@ -144,7 +165,10 @@ impl<'a> PathSearch<'a> {
     async fn wait_for_follower(self) {
         let ask = async |link: Link| {
             let mut client = v1::cluster_client::ClusterClient::new(link.transport);
-            let reports = client.watch_topology(v1::WatchTopologyRequest { hurried: true });
+            let reports = client.watch_topology(v1::WatchTopologyRequest {
+                hurried: true,
+                ..Default::default()
+            });
             let report = reports.await.ok()?.into_inner().message().await.ok()??;
             let report = ReplicaReport::from_proto(report);
             self.topology.learn_leader(&report);

@@ -18,7 +18,7 @@ use super::connection::{Connection, RETIRED, Successor};
 use super::rotation::network_after;
 use super::state::Topology;
 use crate::deadline::lenient_timeout;
-use crate::timers::{REDIAL_HIDDEN_FACTOR, jittered};
+use crate::timers::jittered;
 
 /// An address that has failed for this long is logged as a warning, once. A restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -95,10 +95,9 @@ pub(super) async fn keep_connected(
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgent_redials.mark_unchanged();
         is_hidden = !has_responded && topology.is_behind_balancer() && !topology.is_seed(&address);
-        let factor = if is_hidden { REDIAL_HIDDEN_FACTOR } else { 1 };
         delay = Some(match is_retired {
             true => DELAY_AFTER_GOAWAY,
-            false => factor * backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()),
+            false => backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()),
         });
     }
 }

@@ -304,6 +304,11 @@ impl Topology {
         state.last_connection_id
     }
 
+    /// Dials the addresses without a connection, for when no replica is left to name the next leader.
+    pub(super) fn redial_others(&self) {
+        self.change(|state| state.tracker.hurry_redials());
+    }
+
     pub(super) fn urgent_redials(&self) -> watch::Receiver<u64> {
         self.urgent_redials.subscribe()
     }

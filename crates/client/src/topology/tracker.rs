@@ -199,6 +199,10 @@ impl LeaderTracker {
         self.urgent_redials
     }
 
+    pub(super) fn hurry_redials(&mut self) {
+        self.urgent_redials += 1;
+    }
+
     pub(super) fn members(&self) -> &[v1::MemberInfo] {
         &self.members
     }

@@ -68,7 +68,7 @@ async fn a_session_with_a_short_ttl_does_not_wait_for_the_stagger_after_a_freeze
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_not_probed_while_it_resumes_the_sessions() {
-    let (cluster, _client, _sessions) = start(60 * SECOND, SECOND).await;
+    let (cluster, _client, _sessions) = start(12 * SECOND, SECOND).await;
     cluster[2].inject((0..SESSIONS).map(|_| Fault::Hang));
     cluster.elect(2, 2);
     let elected = Instant::now();

@@ -153,7 +153,7 @@ async fn a_name_that_led_to_the_wrong_replica_is_resolved_again() {
         let client = cluster.client_with_seeds(if is_only_seed { &[2] } else { &[1, 2, 3] });
         tokio::time::sleep(Duration::from_secs(20)).await;
         set_name(right);
-        tokio::time::sleep(Duration::from_secs(10)).await;
+        tokio::time::sleep(Duration::from_secs(31)).await;
         assert_eq!(cluster.network.dial_count(&address(2)), 1, "{wrong}");
         client.ids().allocate(1).await.expect("allocated");
     }

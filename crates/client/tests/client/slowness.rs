@@ -7,6 +7,7 @@ use tokio::time::{advance, sleep};
 
 use crate::cluster::{Cluster, spawn_allocate};
 use crate::model::address;
+use crate::replica::Fault;
 
 const SECOND: Duration = Duration::from_secs(1);
 const BALANCER: u64 = 9;
@@ -55,35 +56,47 @@ async fn a_silent_leader_that_responds_to_other_replicas_is_left_without_a_dial(
     let (cluster, client, _session) = start(3).await;
     cluster.network.freeze(&address(1), true);
     let _call = spawn_allocate(&client, 1);
-    sleep(SECOND * 9 / 10).await;
-    assert_eq!((dials(&cluster), cluster.model().probes), ([1, 1, 1], 2));
-    sleep(SECOND / 5).await;
-    assert_eq!(dials(&cluster), [2, 1, 1], "the silent connection is replaced");
+    sleep(SECOND * 11 / 10).await;
+    let probes = cluster.model().probes;
+    assert_eq!(probes, 2);
+    assert_eq!(
+        dials(&cluster),
+        [2, 1, 1],
+        "only the closed connection is dialled again"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn searches_without_a_witness_back_off() {
-    let (cluster, _client, _session) = start(1).await;
+async fn a_client_without_calls_does_not_dial_while_its_session_has_time() {
+    let cluster = Cluster::leaderless(1).await;
+    cluster.elect(1, 1);
+    let client = cluster.client_with_seeds(&[1]);
+    let opening = client.session(v1::Worker::default(), 10 * SECOND).open();
+    let _session = opening.await.expect("opened");
     for _ in 0..30 {
-        pause_leader(&cluster, 2 * SECOND).await;
+        pause_leader(&cluster, 3 * SECOND).await;
     }
-    let dials = cluster.network.dial_count(&address(1));
-    assert!((2..=5).contains(&dials), "{dials}");
+    assert_eq!(cluster.network.dial_count(&address(1)), 1);
     assert_eq!(cluster.model().streams_opened, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_behind_a_balancer_waits_for_a_slow_leader_unless_its_replica_is_cut_off() {
-    let cluster = Cluster::of_three().await;
-    cluster.kill_all();
-    cluster.model().holds_forwarded_calls.send_replace(true);
-    cluster[2].serve(&cluster.network, &address(BALANCER)).await;
-    let _client = cluster.client_with_seeds(&[BALANCER]);
-    sleep(SECOND * 11 / 10).await;
-    assert_eq!(cluster.network.dial_count(&address(BALANCER)), 1);
-    cluster[2].set_leader(1, None);
-    sleep(SECOND).await;
-    assert!(cluster.network.dial_count(&address(BALANCER)) > 1);
+async fn a_client_behind_a_balancer_dials_soon_if_its_replica_is_cut_off_and_late_if_that_cannot_forward() {
+    for is_cut_off in [true, false] {
+        let (cluster, client) = start_behind_balancer().await;
+        cluster.model().holds_forwarded_calls.send_replace(true);
+        cluster[2].inject((0..100).map(|_| Fault::Hang));
+        let _call = spawn_allocate(&client, 1);
+        sleep(SECOND / 2).await;
+        if is_cut_off {
+            cluster[2].set_leader(1, None);
+        }
+        let has_dialled = || cluster.network.dial_count(&address(BALANCER)) > 1;
+        sleep(2 * SECOND).await;
+        assert_eq!(has_dialled(), is_cut_off);
+        sleep(3 * SECOND).await;
+        assert!(has_dialled());
+    }
 }
 
 /// Node 2 is behind the balancer. It names node 1 as the leader.
@@ -96,22 +109,12 @@ async fn start_behind_balancer() -> (Cluster, Client) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_behind_a_balancer_waits_for_seconds_before_it_leaves_a_replica_that_cannot_forward() {
-    let (cluster, _client) = start_behind_balancer().await;
-    cluster.model().holds_forwarded_calls.send_replace(true);
-    sleep(3 * SECOND).await;
-    assert_eq!(cluster.network.dial_count(&address(BALANCER)), 1);
-    sleep(2 * SECOND).await;
-    assert_eq!(cluster.network.dial_count(&address(BALANCER)), 2);
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_election_does_not_make_a_client_behind_a_balancer_dial_the_members() {
     let (cluster, _client) = start_behind_balancer().await;
     sleep(SECOND / 2).await;
     let before = dials(&cluster);
     cluster.elect(2, 2);
-    sleep(SECOND * 11 / 2).await;
+    sleep(2 * SECOND).await;
     assert_eq!(dials(&cluster), before);
 }
 

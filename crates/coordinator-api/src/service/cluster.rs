@@ -30,6 +30,8 @@ use crate::{deadline, status};
 
 /// An unchanged topology is resent this often: within the 5 s that `cluster.proto` promises, despite transit.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
+/// The same for a follower whose client has set `allows_rest`.
+const RESTING_INTERVAL: Duration = Duration::from_secs(20);
 /// Repeats are due at multiples of this, because waking a thread costs more than sending one.
 const REPEAT_STEP: Duration = Duration::from_millis(100);
 /// How long to wait for an election to finish before notifying listeners. An election usually takes
@@ -109,6 +111,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let watch = TopologyWatch {
             _process: process.map(|(id, connection)| self.crashes.on_topology_stream(id, connection)),
             dialled: labels::dialled(request.metadata()),
+            allows_rest: request.get_ref().allows_rest,
             departure: Departure {
                 lifecycle: self.lifecycle.clone(),
                 token: None,
@@ -191,6 +194,7 @@ struct TopologyWatch {
     /// Counts this stream as a sign of life of the client's process.
     _process: Option<ProcessStream>,
     dialled: Option<String>,
+    allows_rest: bool,
     context: ServiceContext,
     /// `None` if the stream is hurried.
     listeners: Option<Arc<()>>,
@@ -239,9 +243,18 @@ impl TopologyWatch {
             self.departure.token = is_balanced.then(|| self.departure.lifecycle.leavers.token());
         }
         let steps = self.started.elapsed().div_duration_f64(REPEAT_STEP).floor();
-        self.next_send_at = Some(self.started + REPEAT_STEP.mul_f64(steps) + REPEAT_INTERVAL);
         self.last_sent = self.leadership.borrow_and_update().clone();
-        Some(self.membership.topology(&self.last_sent))
+        let topology = self.membership.topology(&self.last_sent);
+        let follows = topology
+            .leader
+            .as_ref()
+            .is_some_and(|leader| leader.node_id != topology.node_id);
+        let interval = match self.allows_rest && follows && self.has_dialled_own_address() {
+            true => RESTING_INTERVAL,
+            false => REPEAT_INTERVAL,
+        };
+        self.next_send_at = Some(self.started + REPEAT_STEP.mul_f64(steps) + interval);
+        Some(topology)
     }
 
     /// Members that share an address advertise that of a load balancer.
