@@ -34,8 +34,9 @@ type session struct {
 	connected      atomic.Bool
 	resumeWithin   time.Duration
 	lastError      atomic.Value
-	// The silent streams since the last timely kept_alive.
-	replacements atomic.Int32
+	// Twice the time that the last renewal took, or that the last stream was silent for. Under overload it keeps the
+	// worker from adding probes and new streams.
+	allowance atomic.Int64
 	// Fires while no leader renews the session.
 	warning *time.Ticker
 }
@@ -104,7 +105,7 @@ func (s *session) isUrgent() bool {
 
 // renewalLate is when the response to an open or a keepalive is late.
 func (s *session) renewalLate() time.Duration {
-	return max(s.keepalive()/2, probeAfter)
+	return max(s.keepalive()/2, probeAfter, time.Duration(s.allowance.Load()))
 }
 
 // pause spreads the resumes at a new leader.
@@ -120,13 +121,13 @@ func (s *session) pause(streamEndedAt time.Time) time.Duration {
 
 // silenceLimit is how long a stream may be silent while a response is due.
 func (s *session) silenceLimit() time.Duration {
-	limit := s.TTL / streamSilenceDivisor
 	// A new session waits for the replicas' disks, and has nothing to lose.
 	if s.opened.Load() == nil {
 		return timeout
 	}
-	if replacements := s.replacements.Load(); replacements > 0 {
-		return jitter(min(limit<<min(replacements, 2), s.TTL))
-	}
-	return limit
+	return max(s.TTL/streamSilenceDivisor, time.Duration(s.allowance.Load()))
+}
+
+func (s *session) allowFor(took time.Duration) {
+	s.allowance.Store(int64(min(2*took, s.TTL)))
 }

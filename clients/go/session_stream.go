@@ -54,7 +54,7 @@ func (s *sessionStream) run(ctx context.Context) error {
 	s.expectRenewal()
 	tasks.Go(func() {
 		if s.waitUntilLost(ctx, late) {
-			s.replacements.Add(1)
+			s.allowFor(s.silenceLimit())
 			cancel()
 		}
 	})
@@ -90,9 +90,7 @@ func (s *sessionStream) run(ctx context.Context) error {
 			defer s.connected.Store(false)
 			tasks.Go(func() { s.send(ctx, stream, due) })
 		case response.KeptAlive != nil:
-			if took := s.renewed(response.KeptAlive.ResumeWithinMs); took < s.keepalive() {
-				s.replacements.Store(0)
-			}
+			s.renewed(response.KeptAlive.ResumeWithinMs)
 		case response.ItemReportsWanted != nil:
 			notify(s.itemReportsWanted)
 		case !s.isOpen:
@@ -149,12 +147,12 @@ func (s *sessionStream) expectRenewal() {
 	}
 }
 
-// renewed returns how long the response took.
-func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
+func (s *sessionStream) renewed(resumeWithinMs uint64) {
 	if len(s.pending) == 0 {
-		return 0
+		return
 	}
 	sentAt := <-s.pending
+	s.allowFor(time.Since(sentAt))
 	if s.overdue.Stop(); len(s.pending) > 0 {
 		s.overdue.Reset(s.renewalLate())
 	}
@@ -165,7 +163,6 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) time.Duration {
 	}
 	s.warning.Reset(s.keepalive() + warningInterval)
 	s.resumeWithin = time.Duration(resumeWithinMs) * time.Millisecond
-	return time.Since(sentAt)
 }
 
 // waitUntilLost returns true when the stream is silent, although the connection for the next one is not.

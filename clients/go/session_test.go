@@ -1,6 +1,7 @@
 package quorate
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -81,4 +82,13 @@ func TestASessionResumesWithinItsTTL(t *testing.T) {
 	s.nextReport()
 	s.elect(2, 2)
 	s.at(2)
+}
+
+func TestASlowRenewalGivesTheNextOneTwiceItsTime(t *testing.T) {
+	s := &session{TTL: 12 * time.Second}
+	s.opened.Store(&wire.SessionOpened{})
+	for took, want := range map[time.Duration]string{time.Millisecond: "1s 4s", 3 * time.Second: "6s 6s", time.Hour: "12s 12s"} {
+		s.allowFor(took)
+		equal(t, fmt.Sprint(s.renewalLate(), s.silenceLimit()), want)
+	}
 }

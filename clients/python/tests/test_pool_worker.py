@@ -234,8 +234,6 @@ def test_a_worker_starts_late_orders_only_after_a_timely_renewal():
         assert list(iter(runs.next_report, None)) == [RunReport(state="STATE_STOPPED", key="b")]
         runs.extend(now + 600)
         assert [run.key for run in runs.running] == ["a"]
-        runs.extend(now + 60)
-        assert runs.deadline > now + 500
         await runs.stop_all()
 
     asyncio.run(test())

@@ -4,13 +4,13 @@ import asyncio
 import time
 from types import SimpleNamespace
 
-from quorate_worker.renewals import Renewals
+from quorate_worker.renewals import Allowance, Renewals
 
 
 def watch(heard_at):
     connection = SimpleNamespace(address="leader:1", heard_at=heard_at)
     route = SimpleNamespace(connection=connection, overdue=asyncio.Event())
-    return asyncio.create_task(Renewals(route, ttl=1).wait_until_lost(SimpleNamespace(route=route), lambda: 0.01))
+    return asyncio.create_task(Renewals(route, Allowance(ttl=1)).wait_until_lost(SimpleNamespace(route=route), lambda: 0.01))
 
 
 def test_a_silent_leader_is_logged(caplog):
@@ -30,3 +30,10 @@ def test_a_silent_stream_of_a_live_leader_is_replaced_without_a_warning(caplog):
 
     asyncio.run(asyncio.wait_for(scenario(), 60))
     assert not caplog.messages
+
+
+def test_a_slow_renewal_gives_the_next_one_twice_its_time():
+    allowance = Allowance(ttl=12)
+    for took, limits in [(0.01, (1, 4)), (3, (6, 6)), (100, (12, 12)), (0.01, (1, 4))]:
+        allowance.allow_for(took)
+        assert (allowance.late_after, allowance.silence_limit) == limits

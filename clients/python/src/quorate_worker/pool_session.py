@@ -25,10 +25,10 @@ from .copies import CopyTable
 from .errors import reason_of
 from .failover import Failover
 from .headers import of_process
-from .renewals import Renewals
+from .renewals import Allowance, Renewals
 from .runs import ItemHandler, RunTable
 from .topology import Route, Topology
-from .waiting import jitter, until
+from .waiting import until
 
 log = logging.getLogger(__name__)
 # gRPC takes several turns of the event loop to read one message. A worker that reads this many in a second
@@ -143,8 +143,7 @@ class PoolSession:
         # `drain` and `close`, which every later stream repeats.
         self._leaving: list[JoinPoolRequest] = []
         self._failover = Failover(self._ttl)
-        # The silent streams since the last timely `kept_alive`.
-        self._replacements = 0
+        self._allowance = Allowance(self._ttl)
         self._last_rejection: str | None = None
 
     @property
@@ -177,7 +176,7 @@ class PoolSession:
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
             headers += (("quorate-deadline", "1"), ("quorate-order-window", str(window)))
         interval = self._ttl / timers.KEEPALIVE_DIVISOR
-        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, self._ttl)
+        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, self._allowance)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
         try:
             async with until(partial(renewals.wait_until_lost, topology, self._silence_limit)):
@@ -187,7 +186,7 @@ class PoolSession:
                         return
                     self._handle(response, topology, outbox, renewals)
         except TimeoutError:
-            self._replacements += 1
+            self._allowance.allow_for(self._silence_limit())
         except grpc.aio.AioRpcError as error:
             if error.code() in FINAL_CODES or not reason_of(error):
                 raise
@@ -211,10 +210,7 @@ class PoolSession:
                 outbox.on_opened()
                 self._renewed(topology, renewals.on_renewed(), opened.resume_within_ms)
             case "kept_alive":
-                sent_at = renewals.on_renewed()
-                self._renewed(topology, sent_at, response.kept_alive.resume_within_ms)
-                if asyncio.get_running_loop().time() - sent_at < self._ttl / timers.KEEPALIVE_DIVISOR:
-                    self._replacements = 0
+                self._renewed(topology, renewals.on_renewed(), response.kept_alive.resume_within_ms)
             case "order" if not outbox.opened:
                 outbox.digest = response.order.token
             case "order":
@@ -235,10 +231,7 @@ class PoolSession:
 
     def _silence_limit(self) -> float:
         # A new session waits for the replicas' disks, and has nothing to lose.
-        if not self.is_open:
-            return timers.TIMEOUT
-        limit = self._ttl / timers.STREAM_SILENCE_DIVISOR
-        return jitter(min(limit * 2 ** min(self._replacements, 2), self._ttl)) if self._replacements else limit
+        return self._allowance.silence_limit if self.is_open else timers.TIMEOUT
 
     def _renewed(self, topology: Topology, sent_at: float, resume_within_ms: int) -> None:
         self._failover.on_renewed(resume_within_ms)

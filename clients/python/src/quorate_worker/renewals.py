@@ -13,21 +13,38 @@ from .waiting import sleep_patiently
 log = logging.getLogger(__name__)
 
 
+class Allowance:
+    """How late a session's responses may be. Under overload it keeps the worker from adding probes and new streams."""
+
+    def __init__(self, ttl: float) -> None:
+        self._ttl, self._seconds = ttl, 0.0
+
+    def allow_for(self, took: float) -> None:
+        self._seconds = min(2 * took, self._ttl)
+
+    @property
+    def late_after(self) -> float:
+        return max(self._ttl / timers.KEEPALIVE_DIVISOR / 2, timers.PROBE_AFTER, self._seconds)
+
+    @property
+    def silence_limit(self) -> float:
+        return max(self._ttl / timers.STREAM_SILENCE_DIVISOR, self._seconds)
+
+
 class Renewals:
     """Create it just before `open` is sent."""
 
-    def __init__(self, route: Route, ttl: float) -> None:
-        self._route, self._loop = route, asyncio.get_running_loop()
+    def __init__(self, route: Route, allowance: Allowance) -> None:
+        self._route, self._allowance, self._loop = route, allowance, asyncio.get_running_loop()
         # The loop's time of each `open` or `keep_alive` that awaits its response.
         self._sent_at: deque[float] = deque()
         self._late = asyncio.Event()
-        self._late_after = max(ttl / timers.KEEPALIVE_DIVISOR / 2, timers.PROBE_AFTER)
         self.on_sent()
 
     def on_sent(self) -> None:
         if not self._sent_at:
             self._quiet_since = time.monotonic()
-            self._overdue = self._loop.call_later(self._late_after, self._on_overdue)
+            self._overdue = self._loop.call_later(self._allowance.late_after, self._on_overdue)
         self._sent_at.append(self._loop.time())
 
     def on_message(self) -> None:
@@ -38,8 +55,9 @@ class Renewals:
     def on_renewed(self) -> float:
         """Returns when the request was sent."""
         self._overdue.cancel()
+        self._allowance.allow_for(self._loop.time() - self._sent_at[0])
         if len(self._sent_at) > 1:
-            self._overdue = self._loop.call_later(self._late_after, self._on_overdue)
+            self._overdue = self._loop.call_later(self._allowance.late_after, self._on_overdue)
         return self._sent_at.popleft()
 
     def close(self) -> None:

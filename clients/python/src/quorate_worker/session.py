@@ -28,7 +28,7 @@ from .coordinator import Coordinator
 from .errors import Rejected
 from .failover import Failover
 from .headers import of_process
-from .renewals import Renewals
+from .renewals import Allowance, Renewals
 from .topology import Route
 from .waiting import until
 
@@ -56,7 +56,7 @@ class Session:
         self._table = AssignmentTable(handlers, session_id=0, epoch=0)
         # The requests of the current stream; None ends them.
         self._outbox: asyncio.Queue[AttachRequest | None] = asyncio.Queue()
-        self._failover = Failover(ttl)
+        self._failover, self._allowance = Failover(ttl), Allowance(ttl)
         self._draining = False
         self._keeps_deadline = worker.kind == WORKER_KIND_DATA_NODE and not allow_overlap
         if self._keeps_deadline:
@@ -97,7 +97,8 @@ class Session:
 
     async def _attach(self, leader: Route, headers: Headers) -> None:
         """Runs one stream. Returns when the session has ended, and raises if it should be resumed."""
-        await self._failover.pause(self._coordinator._topology, leader)
+        topology = self._coordinator._topology
+        await self._failover.pause(topology, leader)
         outbox = self._outbox = asyncio.Queue()
         opening = OpenSession(
             worker=self._worker,
@@ -108,7 +109,7 @@ class Session:
             takes_work=TakeWork(revision=0) if self._handlers else None,
         )
 
-        renewals = Renewals(leader, self._ttl)
+        renewals = Renewals(leader, self._allowance)
 
         async def requests() -> AsyncIterator[AttachRequest]:
             yield AttachRequest(open=opening)
@@ -120,7 +121,7 @@ class Session:
         stream = SessionsStub(leader.channel).Attach(requests(), metadata=(*headers, of_process()))
         sender: asyncio.Task[None] | None = None
         try:
-            async with until(lambda: renewals.wait_until_lost(self._coordinator._topology, self._silence_limit)):
+            async with until(lambda: renewals.wait_until_lost(topology, self._silence_limit)):
                 async for response in stream:
                     renewals.on_message()
                     if response.closed.why in (SessionClosed.WHY_FENCED, SessionClosed.WHY_CLOSED):
@@ -128,7 +129,8 @@ class Session:
                     if self._is_overdue and response.WhichOneof("kind") not in ("opened", "closed"):
                         break
                     if response.WhichOneof("kind") in ("opened", "kept_alive"):
-                        self._extend_deadline(renewals.on_renewed())
+                        deadline = topology.pace.deadlines[self] = renewals.on_renewed() + self._ttl * 2 / 3
+                        self._extend_deadline(deadline)
                     self._handle(response)
                     sender = sender or asyncio.create_task(self._send_reports_and_keepalives())
         finally:
@@ -140,9 +142,8 @@ class Session:
                 sender.cancel()
         raise ConnectionError("the stream ended")
 
-    def _extend_deadline(self, sent_at: float) -> None:
+    def _extend_deadline(self, deadline: float) -> None:
         """Rule 14."""
-        deadline = self._coordinator._topology.pace.deadlines[self] = sent_at + self._ttl * 2 / 3
         if self._keeps_deadline:
             if self._deadline:
                 self._deadline.cancel()

@@ -86,7 +86,7 @@ impl Connection {
             let stream = slot.insert(next);
             let route = stream.route.clone();
             let connected = monitor.mark_connected();
-            self.timer.on_opened();
+            self.timer.on_opened(stream.sent_at);
             self.hurry_if_urgent(topology);
             self.on_renewed(topology, stream.sent_at);
             self.emit(Event::Opened {

@@ -85,7 +85,7 @@ impl KeepaliveTask {
         let (topology, route) = (Arc::clone(&self.core.topology), stream.route.clone());
         let leader = leader_term(&topology);
         router.reset_backoff();
-        self.timer.on_opened();
+        self.timer.on_opened(stream.open_sent_at);
         self.hurry_if_urgent();
         self.resume_window = Duration::from_millis(stream.opened.resume_within_ms);
         if let Some(assignments) = &self.assignments {

@@ -3,19 +3,18 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_host::entropy;
 use tokio::time::{Instant, sleep_until};
 
 use crate::deadline::LenientDeadline;
-use crate::timers::{jittered, keepalive, renewal_late, stream_silence};
+use crate::timers::{renewal_late, stream_silence};
 use crate::topology::Topology;
 
 /// Times the keepalives of one session, on each of its streams in turn.
 #[derive(Debug)]
 pub(crate) struct SilenceTimer {
     ttl: Duration,
-    /// Doubles with each replacement, because the leader may only be slow.
-    limit: Duration,
+    /// Twice the time that the last renewal took. Under overload it keeps the worker from adding probes and new streams.
+    allowance: Duration,
     /// The send times of the keepalives that await a response, oldest first.
     in_flight: VecDeque<Instant>,
     probe_at: Option<Instant>,
@@ -27,24 +26,23 @@ impl SilenceTimer {
     pub(crate) fn new(ttl: Duration) -> Self {
         Self {
             ttl,
-            limit: stream_silence(ttl),
+            allowance: Duration::ZERO,
             in_flight: VecDeque::new(),
             probe_at: None,
             silence: None,
         }
     }
 
-    pub(crate) fn on_opened(&mut self) {
-        *self = Self {
-            limit: self.limit,
-            ..Self::new(self.ttl)
-        };
+    pub(crate) fn on_opened(&mut self, sent_at: Instant) {
+        *self = Self::new(self.ttl);
+        self.allow_for(sent_at.elapsed());
     }
 
     pub(crate) fn on_keepalive_sent(&mut self) {
         let now = Instant::now();
         self.in_flight.push_back(now);
-        self.probe_at.get_or_insert(now + renewal_late(self.ttl));
+        self.probe_at
+            .get_or_insert(now + renewal_late(self.ttl).max(self.allowance));
         if self.silence.is_none() {
             self.restart();
         }
@@ -58,9 +56,7 @@ impl SilenceTimer {
     /// Returns when the keepalive was sent.
     pub(crate) fn on_kept_alive(&mut self) -> Option<Instant> {
         let sent_at = self.in_flight.pop_front()?;
-        if sent_at.elapsed() < keepalive(self.ttl) {
-            self.limit = stream_silence(self.ttl);
-        }
+        self.allow_for(sent_at.elapsed());
         self.probe_at = None;
         self.restart();
         Some(sent_at)
@@ -81,7 +77,6 @@ impl SilenceTimer {
                 () = deadline.passed() => {
                     // On a silent connection, another stream would be silent too.
                     if topology.leader_heard_at() > Some(*since) {
-                        self.limit = self.ttl.min(2 * self.limit);
                         return;
                     }
                     self.restart();
@@ -90,10 +85,12 @@ impl SilenceTimer {
         }
     }
 
+    fn allow_for(&mut self, took: Duration) {
+        self.allowance = self.ttl.min(2 * took);
+    }
+
     fn restart(&mut self) {
-        self.silence = (!self.in_flight.is_empty()).then(|| {
-            let limit = jittered(self.limit, entropy::random_fraction()).max(stream_silence(self.ttl));
-            (Instant::now(), LenientDeadline::after(limit))
-        });
+        let limit = stream_silence(self.ttl).max(self.allowance);
+        self.silence = (!self.in_flight.is_empty()).then(|| (Instant::now(), LenientDeadline::after(limit)));
     }
 }

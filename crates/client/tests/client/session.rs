@@ -160,7 +160,8 @@ async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() 
     cluster[1].ignore_keepalives(false);
     sleep(TTL / 2).await;
     assert_eq!(cluster.model().streams_opened, 1);
-    sleep(TTL / 2).await;
+    // The stream gets a whole TTL because its `open` was slow, and so is that of the next one.
+    sleep(TTL).await;
     assert_eq!(cluster.model().streams_opened, 2);
     assert_eq!(*session.state().borrow(), SessionState::Ready);
     assert_eq!(cluster.model().times_without_stream, 0);

@@ -119,19 +119,15 @@ async fn an_election_does_not_make_a_client_behind_a_balancer_dial_the_members()
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_replacements_of_a_silent_stream_back_off() {
+async fn a_stream_is_not_replaced_for_a_delay_that_the_last_renewal_also_had() {
     let (cluster, _client, _session) = start(3).await;
+    cluster[1].delay_session_opening(3 * SECOND / 2);
     cluster[1].ignore_keepalives(true);
     sleep(60 * SECOND).await;
     assert_eq!(dials(&cluster), [1, 1, 1]);
-    let model = cluster.model();
-    // Without a backoff, there would be 30.
-    assert!(
-        (15..=25).contains(&model.streams_opened),
-        "{}",
-        model.streams_opened
-    );
-    assert_eq!(model.times_without_stream, 0);
+    // Without the allowance, there would be 24.
+    let opened = cluster.model().streams_opened;
+    assert!((12..=16).contains(&opened), "{opened}");
 }
 
 #[tokio::test(start_paused = true)]
