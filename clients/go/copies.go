@@ -120,7 +120,5 @@ func (t *runTable) promote(r *run, token uint64) {
 	delete(t.runs, r.runID)
 	r.token, r.isCopy, r.state, r.loadingAt = token, false, wire.RunReport_STATE_STARTED, time.Time{}
 	t.runs[r.runID], t.deferred[r] = r, Item{}
-	if !t.expired() {
-		t.startDeferred()
-	}
+	t.startDeferred()
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -23,6 +24,8 @@ const (
 	errorBytesMax = 255
 	// Without a stop timeout, a cancelled handler counts as stuck after this time.
 	stuckAfter = 30 * time.Second
+	// So many handlers may run at once even after a missed deadline.
+	limitMin = 16
 )
 
 // Handler works on one item until its context ends. The item is released only when the handler has returned. After an
@@ -138,12 +141,14 @@ type runTable struct {
 	expiry   *time.Timer
 	// Runs that start, or get their tokens, with the next renewal. Giving them back would put more orders ahead of that renewal.
 	deferred map[*run]Item
+	// After a missed deadline, the most handlers that may run. Their load may have been the cause.
+	limit int
 }
 
 func newRunTable(ctx context.Context, handler Handler, w Worker) *runTable {
 	t := &runTable{
 		handler: handler, log: w.Logger, hasDeadline: !w.AllowOverlap, prepares: w.prepares,
-		stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0,
+		limit: math.MaxInt, stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0,
 		changed: make(chan struct{}, 1), hasDue: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
 		runs: map[runID]*run{}, newest: map[string]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
 	}
@@ -174,7 +179,7 @@ func (t *runTable) obey(order *wire.RunOrder) {
 		t.deferred[r] = Item{order.Key, order.Payload, order.Weight, order.Token, r}
 		if !start || t.ctx.Err() != nil {
 			t.stop(r)
-		} else if !t.expired() {
+		} else {
 			t.startDeferred()
 		}
 	}
@@ -199,14 +204,17 @@ func (t *runTable) stop(r *run) {
 
 func (t *runTable) startDeferred() {
 	for r, item := range t.deferred {
-		if r.owned != nil {
+		switch {
+		case t.expired() || t.ctx.Err() != nil || r.owned == nil && t.running >= t.limit:
+			return
+		case r.owned != nil:
 			close(r.owned)
-			continue
+		default:
+			t.running++
+			go t.execute(item)
 		}
-		t.running++
-		go t.execute(item)
+		delete(t.deferred, r)
 	}
-	t.deferred = map[*run]Item{}
 }
 
 func (t *runTable) execute(item Item) {
@@ -245,6 +253,7 @@ func (t *runTable) execute(item Item) {
 		if t.newest[r.key] == r {
 			delete(t.newest, r.key)
 		}
+		t.startDeferred()
 		notify(t.endedOrStuck)
 	}()
 	if err = t.handler(r.ctx, item); err == nil {
@@ -317,6 +326,16 @@ func (t *runTable) nextReport() *wire.RunReport {
 	return nil
 }
 
+// onTimelyRenewal doubles the limit if runs wait for it.
+func (t *runTable) onTimelyRenewal() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.running >= t.limit && len(t.deferred) > 0 {
+		t.limit *= 2
+		t.startDeferred()
+	}
+}
+
 // extend sets the deadline of rule 6.
 func (t *runTable) extend(deadline time.Time) {
 	t.mu.Lock()
@@ -339,6 +358,7 @@ func (t *runTable) expire() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.expired() && t.ctx.Err() == nil {
+		t.limit = max(t.running/2, limitMin)
 		for _, r := range t.runs {
 			if !r.isCopy {
 				t.stop(r)

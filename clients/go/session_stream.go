@@ -161,6 +161,9 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) {
 	if !s.AllowOverlap {
 		s.runs.extend(deadline)
 	}
+	if time.Since(sentAt) < s.keepalive() {
+		s.runs.onTimelyRenewal()
+	}
 	s.warning.Reset(s.keepalive() + warningInterval)
 	s.resumeWithin = time.Duration(resumeWithinMs) * time.Millisecond
 }

@@ -177,3 +177,33 @@ func TestAWorkerStartsLateOrdersOnlyAfterATimelyRenewal(t *testing.T) {
 	equal(t, runs.running, 1)
 	equal(t, runs.stopAll(), nil)
 }
+
+func TestAfterAMissedDeadlineHalfOfTheItemsStartAndTimelyRenewalsDoubleThem(t *testing.T) {
+	runs := newRunTable(t.Context(), func(context.Context, Item) error { return nil }, Worker{Logger: slog.Default()})
+	startAll := func(token uint64) {
+		runs.extend(time.Now().Add(time.Hour))
+		for key := range 100 {
+			runs.obey(&wire.RunOrder{Action: wire.RunOrder_ACTION_RUN, Key: fmt.Sprint(key), Token: token})
+		}
+	}
+	running := func() int {
+		runs.mu.Lock()
+		defer runs.mu.Unlock()
+		return runs.running
+	}
+	startAll(1)
+	equal(t, running(), 100)
+	runs.mu.Lock()
+	runs.deadline = time.Now()
+	runs.mu.Unlock()
+	runs.expire()
+	for running() > 0 {
+		time.Sleep(time.Millisecond)
+	}
+	runs.onTimelyRenewal()
+	startAll(2)
+	equal(t, running(), 50)
+	runs.onTimelyRenewal()
+	equal(t, running(), 100)
+	equal(t, runs.stopAll(), nil)
+}

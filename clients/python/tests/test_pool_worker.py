@@ -257,3 +257,26 @@ def test_the_deadline_cancels_an_item_while_the_loop_is_blocked_and_a_renewal_do
         assert runs.next_report().state == RunReport.STATE_STOPPED
 
     asyncio.run(test())
+
+
+def test_after_a_missed_deadline_half_of_the_items_start_and_timely_renewals_double_them():
+    async def test():
+        runs, loop = RunTable(Handler(), lambda: None, ttl=600, stop_timeout=None), asyncio.get_running_loop()
+
+        def start_all(token):
+            runs.extend(loop.time() + 600)
+            for key in range(100):
+                runs.obey(RunOrder(action="ACTION_RUN", key=str(key), token=token))
+
+        start_all(1)
+        assert len(runs.running) == 100
+        runs.extend(loop.time() + 0.01)
+        await until(lambda: not runs.running)
+        runs.on_timely_renewal()
+        start_all(2)
+        assert len(runs.running) == 50
+        runs.on_timely_renewal()
+        assert len(runs.running) == 100
+        await runs.stop_all()
+
+    asyncio.run(test())

@@ -130,6 +130,10 @@ class CopyTable(RunTable):
             self._running_by_key[run.key] = others
         super().on_ended(run)
 
+    def _has_room(self) -> bool:
+        """A handler that gets its token runs already."""
+        return True
+
     def _start_copy(self, order: RunOrder) -> CopyRun:
         running = self._running_by_key.setdefault(order.key, [])
         for older in running:

@@ -238,6 +238,8 @@ class PoolSession:
         deadline = topology.pace.deadlines[self] = sent_at + self._ttl * 2 / 3
         if self._keeps_deadline:
             self.runs.extend(deadline)
+        if asyncio.get_running_loop().time() - sent_at < self._ttl / timers.KEEPALIVE_DIVISOR:
+            self.runs.on_timely_renewal()
 
     def _wake_outbox(self) -> None:
         if self._outbox:

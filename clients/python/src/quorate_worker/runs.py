@@ -5,7 +5,7 @@ import hashlib
 import logging
 import math
 import time
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 READY_AFTER_SECONDS = 1
 # Without a stop timeout, a cancelled handler counts as stuck after this time.
 STUCK_AFTER_SECONDS = 30
+# So many handlers may run at once even after a missed deadline.
+LIMIT_MIN = 16
 
 
 @dataclass(frozen=True)
@@ -220,7 +222,9 @@ class RunTable:
         self.deadline = -math.inf if ttl else math.inf
         self._expiry: asyncio.TimerHandle | None = None
         # Starts runs with the next renewal. Giving them back would put more orders ahead of that renewal.
-        self._deferred: list[Callable[[], None]] = []
+        self._deferred: deque[Callable[[], None]] = deque()
+        # After a missed deadline, the most handlers that may run. Their load may have been the cause.
+        self._limit = math.inf
 
     def obey(self, order: RunOrder) -> None:
         """Follows rules 2 and 14."""
@@ -281,9 +285,12 @@ class RunTable:
             if time.monotonic() >= former:
                 self._stop_owners()
         self._expiry = loop.call_later(left, self._expire)
-        for start in self._deferred:
-            start()
-        self._deferred.clear()
+        self._start_deferred()
+
+    def on_timely_renewal(self) -> None:
+        if self._deferred and not self._has_room():
+            self._limit *= 2
+            self._start_deferred()
 
     def repeat_after(self, is_lost: bool) -> float:
         """When a handler that has dropped its cancellation gets another: after half of the time that it has to stop."""
@@ -306,6 +313,7 @@ class RunTable:
         self.running.remove(run)
         self._ended_or_stuck.set()
         self.report(run)
+        self._start_deferred()
 
     def stuck_keys(self) -> tuple[str, ...]:
         # The copy is for callers in other threads.
@@ -330,16 +338,22 @@ class RunTable:
             self.lost_run_is_stuck.set_result(None)
 
     def _when_renewed(self, start: Callable[[], None]) -> None:
-        if time.monotonic() < self.deadline:
-            start()
-        else:
-            self._deferred.append(start)
+        self._deferred.append(start)
+        self._start_deferred()
+
+    def _start_deferred(self) -> None:
+        while self._deferred and time.monotonic() < self.deadline and self._has_room() and not self._stopping:
+            self._deferred.popleft()()
+
+    def _has_room(self) -> bool:
+        return len(self.running) < self._limit
 
     def _expire(self) -> None:
         self.deadline, self._expiry = -math.inf, None
         self._stop_owners()
 
     def _stop_owners(self) -> None:
+        self._limit = max(len(self.running) // 2, LIMIT_MIN)
         for run in self._runs.values():
             if not run.is_copy:
                 run.cancel(is_lost=True)

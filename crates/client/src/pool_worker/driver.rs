@@ -17,6 +17,7 @@ use super::runs::Runs;
 use crate::core::Core;
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
+use crate::timers::keepalive;
 
 /// Slows down two processes with one name, which keep fencing each other.
 const REJOIN_DELAY: Duration = Duration::from_secs(1);
@@ -136,6 +137,9 @@ impl Driver {
             Event::Renewed(sent_at) if self.keeps_deadline() => {
                 let ttl = Duration::from_millis(self.open.ttl_ms);
                 self.runs.set_deadline(after_renewal(sent_at, ttl));
+                if sent_at.elapsed() < keepalive(ttl) {
+                    self.runs.ramp.on_timely_renewal();
+                }
             }
             Event::Order(order) if self.cancelled.is_none() => {
                 if let Some(report) = self.runs.on_order(order) {

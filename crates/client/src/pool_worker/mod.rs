@@ -11,6 +11,7 @@ mod item;
 mod mailbox;
 mod monitor;
 mod opener;
+mod ramp;
 mod runs;
 #[cfg(test)]
 mod runs_tests;

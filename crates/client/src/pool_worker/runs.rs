@@ -20,6 +20,7 @@ use super::deadline::{RunDeadline, has_passed, run_until};
 use super::item::{Item, report_until_ready};
 use super::mailbox::{Mailbox, Mailboxes};
 use super::monitor::RunId;
+use super::ramp::Ramp;
 use super::tasks::Tasks;
 use crate::error::Error;
 use crate::worker::HandlerError;
@@ -62,6 +63,7 @@ pub(super) struct Runs {
     /// `None` if the worker allows an overlap.
     deadline: watch::Sender<Option<Instant>>,
     is_deadline_handled: bool,
+    pub(super) ramp: Ramp,
 }
 
 impl Runs {
@@ -77,6 +79,7 @@ impl Runs {
             states,
             deadline: watch::Sender::new(None),
             is_deadline_handled: false,
+            ramp: Ramp::default(),
         }
     }
 
@@ -93,6 +96,7 @@ impl Runs {
         let items = self.tasks.running();
         tracing::warn!(items, "the session was not renewed in time; stopping all items");
         self.is_deadline_handled = true;
+        self.ramp.on_missed_deadline(items);
         self.tasks.cancel_if(|id| !self.copies.contains_key(id));
     }
 
@@ -247,7 +251,9 @@ impl Runs {
             is_ready.send_replace(true);
             pending().await
         });
+        let admission = self.ramp.admit();
         self.tasks.spawn(id, is_cancelled, async move {
+            let _place = admission.await;
             // Giving a late order back would put more orders ahead of the renewal.
             let _ = renewals.wait_for(|deadline| !has_passed(*deadline)).await;
             let reporting = async {
