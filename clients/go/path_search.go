@@ -160,14 +160,16 @@ func (s pathSearch) dial(ctx context.Context, link *connection, found chan<- fou
 	began, dialer := time.Now(), s.topology.dialer(link.address)
 	dialer.direct = link.direct
 	lifetime, end := context.WithCancel(s.topology.ctx)
-	keep := context.AfterFunc(ctx, end)
+	detach := context.AfterFunc(ctx, end)
 	limit := time.AfterFunc(timeout, end)
 	conn, err := dialer.connect(lifetime)
 	if err != nil {
 		return
 	}
 	conn.disconnect = end
-	context.AfterFunc(lifetime, conn.close)
+	// Once it is kept, the reader of its reports closes it.
+	disown := context.AfterFunc(lifetime, conn.close)
+	keep := func() bool { return detach() && disown() }
 	// The old connection may lead to a frozen leader, and so hide its successor.
 	if (s.topology.isNewer(conn.firstReport) || s.carriesLargePackets(lifetime, conn)) && limit.Stop() {
 		offer(found, foundPath{link, conn, keep, time.Since(began)})

@@ -148,7 +148,7 @@ type runTable struct {
 func newRunTable(ctx context.Context, handler Handler, w Worker) *runTable {
 	t := &runTable{
 		handler: handler, log: w.Logger, hasDeadline: !w.AllowOverlap, prepares: w.prepares,
-		limit: math.MaxInt, stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0,
+		limit: cmp.Or(w.limit, math.MaxInt), stopTimeout: w.StopTimeout, waitsForStuck: w.StopTimeout == 0,
 		changed: make(chan struct{}, 1), hasDue: make(chan struct{}, 1), endedOrStuck: make(chan struct{}, 1),
 		runs: map[runID]*run{}, newest: map[string]*run{}, stuck: map[*run]struct{}{}, deferred: map[*run]Item{},
 	}
@@ -324,6 +324,12 @@ func (t *runTable) nextReport() *wire.RunReport {
 		return report
 	}
 	return nil
+}
+
+func (t *runTable) currentLimit() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.limit
 }
 
 // onTimelyRenewal doubles the limit if runs wait for it.

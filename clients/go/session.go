@@ -103,9 +103,13 @@ func (s *session) isUrgent() bool {
 	return s.keepalive() < patience
 }
 
-// renewalLate is when the response to an open or a keepalive is late.
-func (s *session) renewalLate() time.Duration {
-	return max(s.keepalive()/2, probeAfter, time.Duration(s.allowance.Load()))
+// renewalLate is when a response is late. An open gets no allowance, because the last stream's path may have failed.
+func (s *session) renewalLate(isKeepalive bool) time.Duration {
+	late := max(s.keepalive()/2, probeAfter)
+	if isKeepalive {
+		return max(late, time.Duration(s.allowance.Load()))
+	}
+	return late
 }
 
 // pause spreads the resumes at a new leader.

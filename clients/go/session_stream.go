@@ -46,8 +46,8 @@ func (s *sessionStream) run(ctx context.Context) error {
 	late := make(chan struct{}, 1)
 	s.pending = make(chan time.Time, keepalivesMax)
 	s.itemReportsWanted = make(chan struct{}, 1)
-	s.overdue = time.AfterFunc(s.renewalLate(), func() {
-		notify(s.route.overdue)
+	s.overdue = time.AfterFunc(s.renewalLate(s.isOpen), func() {
+		s.conn.topology.reportOverdue()
 		notify(late)
 	})
 	defer s.overdue.Stop()
@@ -143,7 +143,7 @@ func (s *sessionStream) expectRenewal() {
 		s.quietSince.setNow()
 	}
 	if s.pending <- time.Now(); len(s.pending) == 1 {
-		s.overdue.Reset(s.renewalLate())
+		s.overdue.Reset(s.renewalLate(s.isOpen))
 	}
 }
 
@@ -154,7 +154,7 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) {
 	sentAt := <-s.pending
 	s.allowFor(time.Since(sentAt))
 	if s.overdue.Stop(); len(s.pending) > 0 {
-		s.overdue.Reset(s.renewalLate())
+		s.overdue.Reset(s.renewalLate(s.isOpen))
 	}
 	deadline := sentAt.Add(s.TTL * 2 / 3)
 	s.conn.topology.pace.deadlines.Store(s.session, deadline)
@@ -186,7 +186,7 @@ func (s *sessionStream) waitUntilLost(ctx context.Context, late <-chan struct{})
 				return true
 			}
 			s.quietSince.setNow()
-			notify(s.route.overdue)
+			s.conn.topology.reportOverdue()
 		}
 	}
 }

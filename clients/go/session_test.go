@@ -89,6 +89,7 @@ func TestASlowRenewalGivesTheNextOneTwiceItsTime(t *testing.T) {
 	s.opened.Store(&wire.SessionOpened{})
 	for took, want := range map[time.Duration]string{time.Millisecond: "1s 4s", 3 * time.Second: "6s 6s", time.Hour: "12s 12s"} {
 		s.allowFor(took)
-		equal(t, fmt.Sprint(s.renewalLate(), s.silenceLimit()), want)
+		equal(t, fmt.Sprint(s.renewalLate(true), s.silenceLimit()), want)
+		equal(t, s.renewalLate(false), time.Second)
 	}
 }

@@ -123,6 +123,13 @@ func (t *topology) currentRoute() (*route, <-chan struct{}) {
 	return t.route, t.routed
 }
 
+// reportOverdue has the current route checked, also for a stream that is still on a former one.
+func (t *topology) reportOverdue() {
+	if route, _ := t.currentRoute(); route != nil {
+		notify(route.overdue)
+	}
+}
+
 // wait returns the route to the leader, or nil if the context ends or the topology is closed first.
 func (t *topology) wait(ctx context.Context) *route {
 	for ctx.Err() == nil && t.ctx.Err() == nil {

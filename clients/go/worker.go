@@ -45,6 +45,8 @@ type Worker struct {
 	Zone string
 
 	prepares bool
+	// The last session's limit on handlers, or 0.
+	limit int
 }
 
 // Run calls the handler in a goroutine for each item that the worker is given. It survives failovers, and opens a new
@@ -68,13 +70,13 @@ func (w Worker) Run(ctx context.Context, conn *Conn, handler Handler) error {
 	return nil
 }
 
-func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (err error) {
+func (w *Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (err error) {
 	// The session must be renewed while the handlers stop.
 	alive, end := context.WithCancel(context.WithoutCancel(ctx))
 	s := &session{
-		Worker:  w,
+		Worker:  *w,
 		conn:    conn,
-		runs:    newRunTable(alive, handler, w),
+		runs:    newRunTable(alive, handler, *w),
 		drain:   ctx.Done(),
 		drained: make(chan struct{}, 1),
 		close:   make(chan struct{}),
@@ -108,6 +110,7 @@ func (w Worker) runSession(ctx context.Context, conn *Conn, handler Handler) (er
 	stuck := s.runs.stopAll()
 	end()
 	<-ended
+	w.limit = s.runs.currentLimit()
 	if stuck != nil {
 		return errors.Join(err, stuck)
 	}

@@ -32,7 +32,7 @@ FINAL_CODES = {
 
 
 async def work(order: RunOrder) -> None:
-    """Replace this with your own work on an item. It runs until it is cancelled."""
+    """Replace this with your own work on an item. It runs until it is cancelled. If it returns, the item is assigned again."""
     print("start", order.key, order.token, order.payload.decode(), flush=True)
     try:
         await asyncio.Future()
@@ -162,11 +162,11 @@ class Worker:
 
     def on_ended(self, run: Run, task: asyncio.Task[None]) -> None:
         self.tasks.remove(task)
-        if task.cancelled():
-            self.report(run, RunReport.STATE_STOPPED)
-        elif error := task.exception():
+        if not task.cancelled() and (error := task.exception()):
             run.report.error = repr(error)
             self.report(run, RunReport.STATE_FAILED)
+        else:
+            self.report(run, RunReport.STATE_STOPPED)
 
     def report(self, run: Run, state: RunReport.State.ValueType) -> None:
         """Rule 3. A report that is lost with its stream is repeated after the next `opened`."""

@@ -10,7 +10,7 @@ from quorate_worker.renewals import Allowance, Renewals
 def watch(heard_at):
     connection = SimpleNamespace(address="leader:1", heard_at=heard_at)
     route = SimpleNamespace(connection=connection, overdue=asyncio.Event())
-    return asyncio.create_task(Renewals(route, Allowance(ttl=1)).wait_until_lost(SimpleNamespace(route=route), lambda: 0.01))
+    return asyncio.create_task(Renewals(SimpleNamespace(route=route), route, Allowance(ttl=1)).wait_until_lost(lambda: 0.01))
 
 
 def test_a_silent_leader_is_logged(caplog):
@@ -36,4 +36,5 @@ def test_a_slow_renewal_gives_the_next_one_twice_its_time():
     allowance = Allowance(ttl=12)
     for took, limits in [(0.01, (1, 4)), (3, (6, 6)), (100, (12, 12)), (0.01, (1, 4))]:
         allowance.allow_for(took)
-        assert (allowance.late_after, allowance.silence_limit) == limits
+        assert (allowance.late_after(is_keepalive=True), allowance.silence_limit) == limits
+        assert allowance.late_after(is_keepalive=False) == 1

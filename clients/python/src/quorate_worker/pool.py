@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import os
 import threading
 from dataclasses import dataclass
@@ -105,11 +106,14 @@ class PoolWorker:
         await self._run(as_item_handler(handler), prepares=True)
 
     async def _run(self, handler: ItemHandler, prepares: bool) -> None:
+        limit = math.inf
         while not self._drain_within.done():
             self._session = PoolSession(
                 self._opening, handler, self._stop_timeout, self._zone, prepares, self._allow_overlap
             )
+            self._session.runs.limit = limit
             await self._run_session(self._session)
+            limit = self._session.runs.limit
             await asyncio.wait([self._drain_within], timeout=1)
 
     def drain(self, within: float = 30) -> None:

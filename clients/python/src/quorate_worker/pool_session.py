@@ -176,10 +176,10 @@ class PoolSession:
             window = int(self._ttl / 2 * READS_PER_SECOND_MIN)
             headers += (("quorate-deadline", "1"), ("quorate-order-window", str(window)))
         interval = self._ttl / timers.KEEPALIVE_DIVISOR
-        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(route, self._allowance)
+        outbox, renewals = Outbox(self.runs, self._leaving, interval, window), Renewals(topology, route, self._allowance)
         stream = PoolsStub(route.channel).JoinPool(outbox.requests(self._opening, renewals), metadata=headers)
         try:
-            async with until(partial(renewals.wait_until_lost, topology, self._silence_limit)):
+            async with until(partial(renewals.wait_until_lost, self._silence_limit)):
                 async for response in stream:
                     renewals.on_message()
                     if response.closed.why in (SessionClosed.WHY_CLOSED, SessionClosed.WHY_FENCED):

@@ -22,9 +22,9 @@ class Allowance:
     def allow_for(self, took: float) -> None:
         self._seconds = min(2 * took, self._ttl)
 
-    @property
-    def late_after(self) -> float:
-        return max(self._ttl / timers.KEEPALIVE_DIVISOR / 2, timers.PROBE_AFTER, self._seconds)
+    def late_after(self, is_keepalive: bool) -> float:
+        """An `open` gets no allowance, because the last stream's path may have failed."""
+        return max(self._ttl / timers.KEEPALIVE_DIVISOR / 2, timers.PROBE_AFTER, self._seconds if is_keepalive else 0)
 
     @property
     def silence_limit(self) -> float:
@@ -34,17 +34,18 @@ class Allowance:
 class Renewals:
     """Create it just before `open` is sent."""
 
-    def __init__(self, route: Route, allowance: Allowance) -> None:
+    def __init__(self, topology: Topology, route: Route, allowance: Allowance) -> None:
+        self._topology = topology
         self._route, self._allowance, self._loop = route, allowance, asyncio.get_running_loop()
         # The loop's time of each `open` or `keep_alive` that awaits its response.
         self._sent_at: deque[float] = deque()
         self._late = asyncio.Event()
-        self.on_sent()
+        self.on_sent(is_keepalive=False)
 
-    def on_sent(self) -> None:
+    def on_sent(self, is_keepalive: bool = True) -> None:
         if not self._sent_at:
             self._quiet_since = time.monotonic()
-            self._overdue = self._loop.call_later(self._allowance.late_after, self._on_overdue)
+            self._overdue = self._loop.call_later(self._allowance.late_after(is_keepalive), self._on_overdue)
         self._sent_at.append(self._loop.time())
 
     def on_message(self) -> None:
@@ -57,13 +58,13 @@ class Renewals:
         self._overdue.cancel()
         self._allowance.allow_for(self._loop.time() - self._sent_at[0])
         if len(self._sent_at) > 1:
-            self._overdue = self._loop.call_later(self._allowance.late_after, self._on_overdue)
+            self._overdue = self._loop.call_later(self._allowance.late_after(is_keepalive=True), self._on_overdue)
         return self._sent_at.popleft()
 
     def close(self) -> None:
         self._overdue.cancel()
 
-    async def wait_until_lost(self, topology: Topology, limit: Callable[[], float]) -> None:
+    async def wait_until_lost(self, limit: Callable[[], float]) -> None:
         """Returns when the stream has been silent for `limit` seconds although the leader's connection has not."""
         while True:
             await self._late.wait()
@@ -72,13 +73,14 @@ class Renewals:
                 await sleep_patiently(since + limit() - time.monotonic())
                 if self._quiet_since > since:
                     continue
-                if topology.route and topology.route.connection.heard_at > since:
+                if (route := self._topology.route) and route.connection.heard_at > since:
                     return
                 log.warning("no leader renews the session: %s is silent", self._route.connection.address)
                 self._quiet_since = time.monotonic()
-                self._route.overdue.set()
+                self._on_overdue()
             self._late.clear()
 
     def _on_overdue(self) -> None:
-        self._route.overdue.set()
+        # The stream may still be on a former route, which nothing checks.
+        (self._topology.route or self._route).overdue.set()
         self._late.set()

@@ -224,7 +224,7 @@ class RunTable:
         # Starts runs with the next renewal. Giving them back would put more orders ahead of that renewal.
         self._deferred: deque[Callable[[], None]] = deque()
         # After a missed deadline, the most handlers that may run. Their load may have been the cause.
-        self._limit = math.inf
+        self.limit = math.inf
 
     def obey(self, order: RunOrder) -> None:
         """Follows rules 2 and 14."""
@@ -289,7 +289,7 @@ class RunTable:
 
     def on_timely_renewal(self) -> None:
         if self._deferred and not self._has_room():
-            self._limit *= 2
+            self.limit *= 2
             self._start_deferred()
 
     def repeat_after(self, is_lost: bool) -> float:
@@ -346,14 +346,14 @@ class RunTable:
             self._deferred.popleft()()
 
     def _has_room(self) -> bool:
-        return len(self.running) < self._limit
+        return len(self.running) < self.limit
 
     def _expire(self) -> None:
         self.deadline, self._expiry = -math.inf, None
         self._stop_owners()
 
     def _stop_owners(self) -> None:
-        self._limit = max(len(self.running) // 2, LIMIT_MIN)
+        self.limit = max(len(self.running) // 2, LIMIT_MIN)
         for run in self._runs.values():
             if not run.is_copy:
                 run.cancel(is_lost=True)

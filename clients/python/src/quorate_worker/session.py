@@ -109,7 +109,7 @@ class Session:
             takes_work=TakeWork(revision=0) if self._handlers else None,
         )
 
-        renewals = Renewals(leader, self._allowance)
+        renewals = Renewals(topology, leader, self._allowance)
 
         async def requests() -> AsyncIterator[AttachRequest]:
             yield AttachRequest(open=opening)
@@ -121,7 +121,7 @@ class Session:
         stream = SessionsStub(leader.channel).Attach(requests(), metadata=(*headers, of_process()))
         sender: asyncio.Task[None] | None = None
         try:
-            async with until(lambda: renewals.wait_until_lost(topology, self._silence_limit)):
+            async with until(lambda: renewals.wait_until_lost(self._silence_limit)):
                 async for response in stream:
                     renewals.on_message()
                     if response.closed.why in (SessionClosed.WHY_FENCED, SessionClosed.WHY_CLOSED):

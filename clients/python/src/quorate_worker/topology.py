@@ -266,6 +266,7 @@ class Topology:
                 direct.disconnect()
             elif self.route is detour:
                 self._path = self.route = None
+                self._set_route(None)
                 self._reroute()
                 # Its calls get time to finish, unless another replica leads first.
                 try:

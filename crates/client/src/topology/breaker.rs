@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_host::{BoxFuture, Listener, Network, Socket, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::deadline::lenient_sleep;
 
@@ -25,7 +25,7 @@ struct State {
     /// Set once the connection is dialled.
     socket: Option<Socket>,
     heard_at: HeardAt,
-    break_after: Option<Duration>,
+    is_closed: bool,
 }
 
 type HeardAt = Arc<Mutex<Option<Instant>>>;
@@ -63,19 +63,13 @@ impl Breaker {
         }
     }
 
-    pub(super) fn break_after(&self, delay: Duration) {
-        self.0.send_modify(|state| state.break_after = Some(delay));
+    pub(super) fn close(&self) {
+        self.0.send_modify(|state| state.is_closed = true);
     }
 
     async fn wait_for_break(self) {
-        let mut states = self.0.subscribe();
-        let ordered = states.wait_for(|state| state.break_after.is_some());
-        let delay = ordered.await.ok().and_then(|state| state.break_after);
-        if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
-            // A later order can bring the break forward.
-            let at_once = states.wait_for(|state| state.break_after == Some(Duration::ZERO));
-            let _ = timeout(delay, at_once).await;
-        }
+        // This cannot fail, because `self` holds the sender.
+        let _ = self.0.subscribe().wait_for(|state| state.is_closed).await;
     }
 }
 

@@ -48,7 +48,7 @@ impl Successor {
     /// Closes `old`.
     pub(super) fn replace(&self, old: &Link, new: Connection) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((old.id, new));
-        old.breaker.break_after(Duration::ZERO);
+        old.breaker.close();
     }
 
     pub(super) fn take(&self, old: u64) -> Option<Connection> {
@@ -63,7 +63,7 @@ struct AttemptGuard(Option<Breaker>);
 impl Drop for AttemptGuard {
     fn drop(&mut self) {
         if let Some(breaker) = &self.0 {
-            breaker.break_after(Duration::ZERO);
+            breaker.close();
         }
     }
 }

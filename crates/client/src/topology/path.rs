@@ -106,6 +106,10 @@ impl PathChooser<'_> {
 
     /// Closing the current connection moves its calls and sessions.
     fn switch(&self, current: Option<&Link>, found: Found) {
+        if !self.topology.links().iter().any(|link| link.id == found.link.id) {
+            // That connection has ended meanwhile.
+            return self.topology.report_overdue();
+        }
         let address = &found.link.address;
         if found.dialled.is_none() && self.topology.had_direct_path() {
             tracing::warn!(leader = %self.leader, forwarder = %address, "reaching the leader through another replica");
@@ -115,7 +119,7 @@ impl PathChooser<'_> {
             self.successor.replace(&found.link, connection);
         }
         if let Some(current) = current {
-            current.breaker.break_after(Duration::ZERO);
+            current.breaker.close();
         }
     }
 
@@ -141,10 +145,17 @@ impl PathChooser<'_> {
                 tracing::info!(leader = %direct.address, "the direct path to the leader works again");
                 self.topology.set_path(self.leader, None);
                 // Its calls get time to finish.
-                detour.breaker.break_after(TIMEOUT);
+                sleep(TIMEOUT).await;
+                if self
+                    .topology
+                    .link_to(self.leader)
+                    .is_some_and(|link| link.id != detour.id)
+                {
+                    detour.breaker.close();
+                }
             } else {
                 // A lost packet stalls a connection for long after its path has healed.
-                direct.breaker.break_after(Duration::ZERO);
+                direct.breaker.close();
             }
         }
     }
