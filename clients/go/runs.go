@@ -123,6 +123,7 @@ type runTable struct {
 	prepares     bool
 	stopTimeout  time.Duration
 	endedOrStuck chan struct{}
+	renewalDueAt instant
 
 	mu         sync.Mutex
 	runs       map[runID]*run
@@ -256,7 +257,7 @@ func (t *runTable) execute(item Item) {
 		t.startDeferred()
 		notify(t.endedOrStuck)
 	}()
-	if err = t.handler(r.ctx, item); err == nil {
+	if err = t.handler(&handlerContext{Context: r.ctx, renewalDueAt: &t.renewalDueAt}, item); err == nil {
 		item.Ready()
 		<-r.ctx.Done()
 	}

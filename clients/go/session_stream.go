@@ -158,6 +158,7 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) {
 	}
 	deadline := sentAt.Add(s.TTL * 2 / 3)
 	s.conn.topology.pace.deadlines.Store(s.session, deadline)
+	s.runs.renewalDueAt.set(sentAt.Add(s.keepalive()))
 	if !s.AllowOverlap {
 		s.runs.extend(deadline)
 	}

@@ -65,6 +65,10 @@ func (i *instant) get() time.Time {
 	return processStart.Add(time.Duration(i.sinceStart.Load()))
 }
 
+func (i *instant) age() time.Duration {
+	return time.Since(processStart) - time.Duration(i.sinceStart.Load())
+}
+
 // offer fills a channel of capacity one without blocking.
 func offer[T any](channel chan<- T, value T) {
 	select {
