@@ -23,6 +23,8 @@ from quorate.v1.pool_pb2_grpc import PoolsStub
 from quorate.v1.session_pb2 import CloseSession, KeepAlive, SessionClosed
 
 HEADERS = (("quorate-forward", "leader"), ("quorate-deadline", "1"))
+# A second open would fence the first, so the open of a new session gets this long.
+NEW_SESSION_SECONDS = 12
 FINAL_CODES = {
     grpc.StatusCode.INVALID_ARGUMENT,
     grpc.StatusCode.PERMISSION_DENIED,
@@ -68,8 +70,10 @@ class Worker:
             except grpc.aio.AioRpcError as error:
                 if error.code() in FINAL_CODES:
                     raise
+                print(f"{seed}: {error.details()}", file=sys.stderr)
                 has_ended = False
             except TimeoutError:
+                print(f"{seed}: no response", file=sys.stderr)
                 continue
             if has_ended:
                 await self.forget_session()
@@ -81,7 +85,7 @@ class Worker:
         """Runs one stream, by rules 1 and 4. Returns whether the session has ended."""
         self.outbox, sent_at = asyncio.Queue(), deque([time.monotonic()])
         stream = PoolsStub(channel).JoinPool(self.requests(self.outbox), metadata=HEADERS)
-        async with asyncio.timeout(self.ttl / 6) as silence:
+        async with asyncio.timeout(self.ttl / 6 if self.opening.session_id else NEW_SESSION_SECONDS) as silence:
             with contextlib.ExitStack() as cleanup:
                 async for response in stream:
                     # The next keepalive is due within a sixth of the TTL, and gets as long again.
@@ -89,6 +93,7 @@ class Worker:
                     match response.WhichOneof("kind"):
                         case "opened":
                             self.opening.session_id, self.opening.epoch = response.opened.session_id, response.opened.epoch
+                            print(f"session {self.opening.session_id} is open", file=sys.stderr)
                             self.renew(sent_at.popleft())
                             for run in self.runs.values():
                                 self.outbox.put_nowait(JoinPoolRequest(report=run.report))
@@ -176,8 +181,18 @@ class Worker:
 
 async def main(pool: str, name: str, ttl_ms: str) -> None:
     worker = Worker(OpenPoolSession(pool=pool, name=name, ttl_ms=int(ttl_ms)))
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.leave)
-    await worker.run(os.environ["QUORATE_SEEDS"].split(","))
+    session = asyncio.create_task(worker.run(os.environ["QUORATE_SEEDS"].split(",")))
+    loop = asyncio.get_running_loop()
+
+    def on_signal() -> None:
+        worker.leave()
+        # If no leader confirms the close, the session expires.
+        loop.call_later(worker.ttl if worker.opening.session_id else 0, session.cancel)
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, on_signal)
+    with contextlib.suppress(asyncio.CancelledError):
+        await session
 
 
 if __name__ == "__main__":

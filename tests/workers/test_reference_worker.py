@@ -32,6 +32,16 @@ def test_it_keeps_its_items_when_the_leader_is_killed_and_hands_them_over(pool):
     pool.settle(two=3)
 
 
+def test_it_leaves_although_no_replica_responds(pool):
+    pool.put("a")
+    one = pool.start("one", ttl=3)
+    pool.settle(one=1)
+    for name in pool.cluster.members:
+        pool.cluster.kill(name)
+    one.send_signal(signal.SIGINT)
+    assert one.wait(WAIT_SECONDS) == 0
+
+
 @pytest.mark.slow
 def test_it_keeps_its_items_while_each_replica_freezes(pool):
     pool.put("a")
