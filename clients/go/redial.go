@@ -41,10 +41,11 @@ func (t *topology) keepConnected(ctx context.Context, address string, r *replica
 				}
 			}
 		}
-		delay = nextRedial(delay, len(t.links()) > 0)
-		wake := r.redial
 		// Behind a load balancer, the members' own addresses usually never work.
-		if !hasResponded && !t.hadDirectPath.Load() && !slices.Contains(t.seeds, address) {
+		isHidden := !hasResponded && !t.hadDirectPath.Load() && !slices.Contains(t.seeds, address)
+		delay = nextRedial(delay, isHidden || len(t.links()) > 0)
+		wake := r.redial
+		if isHidden {
 			wake = nil
 		}
 		sleep(ctx, jitter(delay), wake)

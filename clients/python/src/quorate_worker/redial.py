@@ -62,9 +62,10 @@ class Redialer:
                 if time.monotonic() - began > timers.REDIAL:
                     delay = 0
                     self._on_lost()
-            delay = next_redial(delay, self._any_responds())
             # Behind a load balancer, the members' own addresses usually never work.
-            if not has_responded and self._may_be_hidden():
+            is_hidden = not has_responded and self._may_be_hidden()
+            delay = next_redial(delay, is_hidden or self._any_responds())
+            if is_hidden:
                 await asyncio.sleep(jitter(delay))
             else:
                 await wait_at_most(self.hurry, jitter(delay))

@@ -95,9 +95,10 @@ pub(super) async fn keep_connected(
         // disconnect caused, or a replica that breaks every connection would be dialled in a tight loop.
         urgent_redials.mark_unchanged();
         is_hidden = !has_responded && topology.is_behind_balancer() && !topology.is_seed(&address);
+        let is_needed = is_disconnected && !is_hidden;
         delay = Some(match is_retired {
             true => DELAY_AFTER_GOAWAY,
-            false => backoff.next_delay(lifetime, is_disconnected, entropy::random_fraction()),
+            false => backoff.next_delay(lifetime, is_needed, entropy::random_fraction()),
         });
     }
 }
