@@ -21,3 +21,7 @@ func (p *pace) limit(wait time.Duration) time.Duration {
 	}
 	return wait
 }
+
+func (p *pace) hasDeadline() bool {
+	return p.limit(forever) < forever
+}

@@ -111,9 +111,13 @@ func (s pathSearch) startTrials(ctx context.Context, probed *sync.Map, found cha
 	for round, dials := s.silence()/2, 0; ctx.Err() == nil; round = min(2*round, redialMax) {
 		isFollowed := s.waitForFollower(ctx, s.paced(round))
 		s.startProbes(ctx, probed, found)
-		// A load balancer may have a replica that forwards better.
-		mayWait := s.topology.hadDirectPath.Load() || time.Since(began) < s.paced(patienceMax)
-		if links := s.topology.links(); !(isFollowed && mayWait) && len(links) > 0 && ctx.Err() == nil {
+		// Without haste, the connection's own timeout ends a silence. A fleet's dials would prolong an overload.
+		mayWait := !s.topology.isHurried() && !s.topology.pace.hasDeadline()
+		if isFollowed {
+			// A load balancer may have a replica that forwards better.
+			mayWait = s.topology.hadDirectPath.Load() || time.Since(began) < s.paced(patienceMax)
+		}
+		if links := s.topology.links(); !mayWait && len(links) > 0 && ctx.Err() == nil {
 			first := max(slices.Index(links, s.current), 0)
 			s.topology.redialOthers(nil)
 			go s.dial(ctx, links[(first+dials)%len(links)], found)

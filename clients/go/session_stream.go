@@ -157,12 +157,13 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) {
 		s.overdue.Reset(s.renewalLate(s.isOpen))
 	}
 	deadline := sentAt.Add(s.TTL * 2 / 3)
-	s.conn.topology.pace.deadlines.Store(s.session, deadline)
 	s.runs.renewalDueAt.set(sentAt.Add(s.keepalive()))
 	if !s.AllowOverlap {
 		s.runs.extend(deadline)
 	}
+	// A slow renewal shows an overload, which haste would only add to.
 	if time.Since(sentAt) < s.keepalive() {
+		s.conn.topology.pace.deadlines.Store(s.session, deadline)
 		s.runs.onTimelyRenewal()
 	}
 	s.warning.Reset(s.keepalive() + warningInterval)

@@ -4,6 +4,7 @@ After lost packets TCP resends too late, so only a new connection can renew the 
 """
 
 import asyncio
+import math
 from weakref import WeakKeyDictionary
 
 
@@ -17,3 +18,6 @@ class Pace:
         now = asyncio.get_running_loop().time()
         shares = [(deadline - now) / 2 for deadline in self.deadlines.values() if deadline > now]
         return min([seconds, *shares])
+
+    def has_deadline(self) -> bool:
+        return self.limit(math.inf) < math.inf

@@ -103,10 +103,14 @@ class PathSearch:
         while True:
             is_followed = await self._wait_for_follower(self._paced(round_seconds))
             self._start_probes()
-            # A load balancer may have a replica that forwards better.
-            may_wait = self._replicas.had_direct_path or time.monotonic() - began < self._paced(timers.PATIENCE_MAX)
+            if is_followed:
+                # A load balancer may have a replica that forwards better.
+                may_wait = self._replicas.had_direct_path or time.monotonic() - began < self._paced(timers.PATIENCE_MAX)
+            else:
+                # Without haste, the connection's own timeout ends a silence. A fleet's dials would prolong an overload.
+                may_wait = not self._replicas.hurry.is_on and not self._replicas.pace.has_deadline()
             links = sorted(self._replicas.connections(), key=lambda link: link is not self._current)
-            if links and not (is_followed and may_wait):
+            if links and not may_wait:
                 self._replicas.redial_others()
                 self._start(self._dial(links[dials % len(links)]))
                 dials += 1

@@ -235,10 +235,12 @@ class PoolSession:
 
     def _renewed(self, topology: Topology, sent_at: float, resume_within_ms: int) -> None:
         self._failover.on_renewed(resume_within_ms)
-        deadline = topology.pace.deadlines[self] = sent_at + self._ttl * 2 / 3
+        deadline = sent_at + self._ttl * 2 / 3
         if self._keeps_deadline:
             self.runs.extend(deadline)
+        # A slow renewal shows an overload, which haste would only add to.
         if asyncio.get_running_loop().time() - sent_at < self._ttl / timers.KEEPALIVE_DIVISOR:
+            topology.pace.deadlines[self] = deadline
             self.runs.on_timely_renewal()
 
     def _wake_outbox(self) -> None:

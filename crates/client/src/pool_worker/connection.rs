@@ -149,10 +149,13 @@ impl Connection {
     }
 
     fn on_renewed(&mut self, topology: &Topology, sent_at: Instant) {
-        let deadline = after_renewal(sent_at, self.ttl);
-        topology
-            .pace
-            .move_deadline(self.deadline.replace(deadline), deadline);
+        // A slow renewal shows an overload, which haste would only add to.
+        if sent_at.elapsed() < keepalive(self.ttl) {
+            let deadline = after_renewal(sent_at, self.ttl);
+            topology
+                .pace
+                .move_deadline(self.deadline.replace(deadline), deadline);
+        }
         self.emit(Event::Renewed(sent_at));
     }
 

@@ -29,6 +29,10 @@ impl Pace {
         next.map_or(wait, |deadline| wait.min((deadline - now) / 2))
     }
 
+    pub(super) fn has_deadline(&self) -> bool {
+        !self.deadlines_after(Instant::now()).is_empty()
+    }
+
     fn deadlines_after(&self, now: Instant) -> MutexGuard<'_, BTreeSet<Instant>> {
         let mut deadlines = self.deadlines.lock().unwrap_or_else(PoisonError::into_inner);
         while deadlines.first().is_some_and(|deadline| *deadline <= now) {

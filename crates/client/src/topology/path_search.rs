@@ -94,7 +94,7 @@ impl<'a> PathSearch<'a> {
 
     /// A client that only keeps sessions loses nothing by waiting, and a whole fleet's dials would add to an overload.
     fn patience(self) -> Duration {
-        match self.topology.is_hurried() || self.topology.has_candidate() {
+        match self.is_urgent() {
             true => self.patience,
             false => PATIENCE_MAX,
         }
@@ -141,10 +141,15 @@ impl<'a> PathSearch<'a> {
             } else {
                 Duration::ZERO
             };
-            // A load balancer may have a replica that forwards better.
-            let may_wait = self.topology.had_direct_path() || began.elapsed() < self.paced(PATIENCE_MAX);
+            let may_wait = if is_followed {
+                // A load balancer may have a replica that forwards better.
+                self.topology.had_direct_path() || began.elapsed() < self.paced(PATIENCE_MAX)
+            } else {
+                // Without haste, the connection's own timeout ends a silence. A fleet's dials would prolong an overload.
+                !self.is_urgent() && !self.topology.pace.has_deadline()
+            };
             let mut links = self.topology.links();
-            if !(is_followed && may_wait) && !links.is_empty() {
+            if !may_wait && !links.is_empty() {
                 self.topology.redial_others();
                 links.sort_by_key(|link| !self.is_current(link));
                 let link = links.swap_remove(dials % links.len());
@@ -236,6 +241,10 @@ impl<'a> PathSearch<'a> {
 
     fn is_current(self, link: &Link) -> bool {
         self.current.is_some_and(|current| current.id == link.id)
+    }
+
+    fn is_urgent(self) -> bool {
+        self.topology.is_hurried() || self.topology.has_candidate()
     }
 
     fn paced(self, wait: Duration) -> Duration {
