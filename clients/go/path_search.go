@@ -59,7 +59,8 @@ func (s pathSearch) check(ctx context.Context, changed <-chan struct{}) {
 		case path := <-found:
 			if s.current != nil {
 				// A leader that has just woken up responds on all connections, in any order.
-				sleepPatiently(ctx, t.pace.limit(probeAfter+2*path.took))
+				// Near a deadline, most of the time is left for the resume.
+				sleepPatiently(ctx, t.pace.limit(4*(probeAfter+2*path.took))/4)
 			}
 			if t.usePath(ctx, s, path) {
 				return

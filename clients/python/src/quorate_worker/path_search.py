@@ -84,7 +84,8 @@ class PathSearch:
             found = await self._found.get()
             if self._current:
                 # A leader that has just woken up responds on all connections, in any order.
-                await sleep_patiently(self._replicas.pace.limit(timers.PROBE_AFTER + 2 * found.took))
+                # Near a deadline, most of the time is left for the resume.
+                await sleep_patiently(self._replicas.pace.limit(4 * (timers.PROBE_AFTER + 2 * found.took)) / 4)
             if self._replicas.use_path(found, self._current):
                 return
 

@@ -104,7 +104,8 @@ impl<'a> PathSearch<'a> {
         let found = self.find(probes_at_once).await;
         if let Some(current) = self.current {
             // A leader that has just woken up responds on all connections, in any order.
-            let last_chance = self.topology.pace.limit(PROBE_AFTER + 2 * found.took);
+            // Near a deadline, most of the time is left for the resume.
+            let last_chance = self.topology.pace.limit(4 * (PROBE_AFTER + 2 * found.took)) / 4;
             let _ = timeout(PATIENCE_MAX, current.breaker.wait_for_stall(last_chance)).await;
         }
         found
