@@ -58,6 +58,13 @@ func (s *session) keep(ctx context.Context) error {
 		} else if err != nil {
 			return err
 		}
+		// A session leaves a former detour at once, because only the current route is checked.
+		go func() {
+			if current, changed := s.conn.topology.currentRoute(); current == attempt.route {
+				sleep(attempt.ctx, forever, changed)
+			}
+			attempt.cancel()
+		}()
 		stream := &sessionStream{session: s, route: attempt.route}
 		if attempt.route.node != leader {
 			sleep(attempt.ctx, s.pause(streamEndedAt), nil)

@@ -93,3 +93,23 @@ func TestASlowRenewalGivesTheNextOneTwiceItsTime(t *testing.T) {
 		equal(t, s.renewalLate(false), time.Second)
 	}
 }
+
+func TestASessionLeavesADetourBeforeItsCallsMust(t *testing.T) {
+	t.Parallel()
+	s := newScripted(t, Worker{TTL: time.Hour})
+	s.awaitState(WorkerState{Connected: true})
+	topology := s.conn.topology
+	for len(topology.links()) < 3 {
+		equal(t, s.ctx.Err(), nil)
+		time.Sleep(time.Millisecond)
+	}
+	topology.mu.Lock()
+	topology.path = topology.replicas[s.members[1].ClientAddress]
+	topology.reroute()
+	detour := topology.route
+	topology.mu.Unlock()
+	s.at(2)
+	topology.leaveDetour(detour)
+	s.at(1)
+	equal(t, detour.ctx.Err(), nil)
+}

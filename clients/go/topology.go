@@ -123,7 +123,7 @@ func (t *topology) currentRoute() (*route, <-chan struct{}) {
 	return t.route, t.routed
 }
 
-// reportOverdue has the current route checked, also for a stream that is still on a former one.
+// reportOverdue has the current route checked.
 func (t *topology) reportOverdue() {
 	if route, _ := t.currentRoute(); route != nil {
 		notify(route.overdue)

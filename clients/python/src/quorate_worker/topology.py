@@ -43,6 +43,8 @@ class Route:
         self.is_detour = is_detour
         self.ended = asyncio.Event()
         self.on_end: set[Callable[[], object]] = set()
+        # Those of `on_end` that interrupt sessions.
+        self._sessions: set[Callable[[], object]] = set()
         # Set when a response takes so long that the path needs a check.
         self.overdue = asyncio.Event()
 
@@ -54,6 +56,12 @@ class Route:
         self.ended.set()
         for callback in list(self.on_end):
             callback()
+
+    def move_sessions(self) -> None:
+        """Sessions leave a former detour at once, because only the current route is checked."""
+        for interrupt in list(self._sessions):
+            self.on_end.discard(interrupt)
+            interrupt()
 
     @contextlib.asynccontextmanager
     async def guard(self, is_session: bool = False) -> AsyncIterator[None]:
@@ -67,6 +75,8 @@ class Route:
         try:
             async with scope:
                 self.on_end.add(interrupt)
+                if is_session:
+                    self._sessions.add(interrupt)
                 if (task := asyncio.current_task()) and task.cancelling():
                     # Delivers a cancellation that is still pending, as after SIGINT.
                     await asyncio.sleep(0)
@@ -81,6 +91,7 @@ class Route:
             if overdue:
                 overdue.cancel()
             self.on_end.discard(interrupt)
+            self._sessions.discard(interrupt)
 
 
 @dataclass
@@ -268,6 +279,7 @@ class Topology:
                 self._path = self.route = None
                 self._set_route(None)
                 self._reroute()
+                detour.move_sessions()
                 # Its calls get time to finish, unless another replica leads first.
                 try:
                     await asyncio.sleep(timers.TIMEOUT)

@@ -116,7 +116,7 @@ impl Connection {
                     let _ = stream.requests.send(Some(RequestKind::KeepAlive(v1::KeepAlive {})));
                 }
                 response = receive(&mut stream.responses) => self.on_response(topology, stream, response?),
-                () = self.timer.needs_replacement(topology) => return Ok(()),
+                () = self.timer.needs_replacement(topology, &stream.route) => return Ok(()),
             }
         }
     }

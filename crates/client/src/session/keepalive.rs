@@ -97,7 +97,7 @@ impl KeepaliveTask {
             AttemptResult::Closed => StreamEnd::Session(SessionEnd::Closed),
         };
         match end {
-            StreamEnd::Silent => tracing::debug!(session = self.id, "replacing a silent session stream"),
+            StreamEnd::Silent => tracing::debug!(session = self.id, "replacing a session stream"),
             StreamEnd::Lost(why) => {
                 tracing::debug!(session = self.id, why, "lost the session stream");
                 router.on_failure(&route);
@@ -188,7 +188,7 @@ impl KeepaliveTask {
                     self.timer.on_keepalive_sent();
                     self.hurry_if_urgent();
                 }
-                () = self.timer.needs_replacement(&self.core.topology) => return StreamEnd::Silent,
+                () = self.timer.needs_replacement(&self.core.topology, &stream.route) => return StreamEnd::Silent,
                 report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
                     return StreamEnd::Lost("the stream no longer accepts requests".to_owned());
                 },

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::deadline::LenientDeadline;
 use crate::timers::{renewal_late, stream_silence};
-use crate::topology::Topology;
+use crate::topology::{Route, Topology};
 
 /// Times the keepalives of one session, on each of its streams in turn.
 #[derive(Debug)]
@@ -62,8 +62,24 @@ impl SilenceTimer {
         Some(sent_at)
     }
 
-    /// Has the path checked for each late keepalive. Cancel-safe.
-    pub(crate) async fn needs_replacement(&mut self, topology: &Topology) {
+    /// A session leaves a former detour at once, because only the current path is checked. Cancel-safe.
+    pub(crate) async fn needs_replacement(&mut self, topology: &Topology, route: &Route) {
+        let is_direct = |current: &Route| current.node == route.node && !current.is_detour;
+        let mut views = topology.watch_view();
+        let direct_path = async {
+            let _ = views
+                .wait_for(|view| view.leader_route.as_ref().is_some_and(is_direct))
+                .await;
+        };
+        tokio::select! {
+            biased;
+            () = direct_path, if route.is_detour => {}
+            () = self.wait_for_silence(topology) => {}
+        }
+    }
+
+    /// Has the path checked for each late keepalive.
+    async fn wait_for_silence(&mut self, topology: &Topology) {
         loop {
             let Some((since, deadline)) = &mut self.silence else {
                 return std::future::pending().await;
