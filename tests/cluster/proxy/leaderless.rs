@@ -53,14 +53,14 @@ async fn without_a_quorum_no_leader_is_reported_and_calls_that_require_one_fail(
             (followers[0], [leader, followers[1]])
         };
         let proxy = Proxy::start(&cluster.seeds()).await;
-        let channels = [channel(&survivor.client_address()), proxy.channel()];
+        let addresses = [survivor.client_address(), proxy.address.clone()];
         for process in others {
             process.pause().unwrap();
         }
 
         wait_for_http(survivor, "/metrics", "\netcd_server_has_leader 0").await;
         wait_for_http(survivor, "/metrics", "\netcd_server_is_leader 0").await;
-        let mut maintenance = MaintenanceClient::new(channels[0].clone());
+        let mut maintenance = MaintenanceClient::new(channel(&addresses[0]));
         let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
         assert_eq!((status.leader, status.errors), (0, vec![NO_LEADER.to_owned()]));
         let status = maintenance.status(with_headers(StatusRequest {}, HAS_LEADER));
@@ -70,22 +70,25 @@ async fn without_a_quorum_no_leader_is_reported_and_calls_that_require_one_fail(
             kill(process).await;
         }
         proxy.wait_for_readiness(false).await;
-        for channel in &channels {
-            let read = read_locally(channel, HAS_LEADER).await;
+        // The replica follows each call with a GOAWAY, and tonic does not resend a call that meets one. So each
+        // call gets a connection of its own.
+        for address in &addresses {
+            let read = read_locally(&channel(address), HAS_LEADER).await;
             assert_eq!(read.unwrap_err().message(), NO_LEADER);
-            assert_eq!(write(channel, "rejected").await.unwrap_err().message(), NO_LEADER);
-            read_locally(channel, &[]).await.unwrap();
+            let written = write(&channel(address), "rejected").await;
+            assert_eq!(written.unwrap_err().message(), NO_LEADER);
+            read_locally(&channel(address), &[]).await.unwrap();
         }
 
         for process in others {
             process.start().unwrap();
         }
-        for channel in &channels {
+        for address in &addresses {
             WAIT.until("a leader", async || {
-                read_locally(channel, HAS_LEADER).await.is_ok()
+                read_locally(&channel(address), HAS_LEADER).await.is_ok()
             })
             .await;
-            assert_eq!(get(channel, "rejected").await, None);
+            assert_eq!(get(&channel(address), "rejected").await, None);
         }
     }
 }
