@@ -35,6 +35,8 @@ type dialer struct {
 	direct  bool
 	options []grpc.DialOption
 	lookup  func(ctx context.Context, host string) ([]string, error)
+	// While this is true, no further attempt starts. A fleet's attempts would slow down a replica that is catching up.
+	mayWait func() bool
 }
 
 type connection struct {
@@ -81,23 +83,18 @@ func toNode(ctx context.Context, node uint64) context.Context {
 // connect returns the result of the first attempt that ends.
 func (d *dialer) connect(ctx context.Context) (winner *connection, _ error) {
 	ended := make(chan *connection, attemptsMax)
-	for range attemptsMax {
-		conn, err := d.newClient(ctx)
-		if err != nil {
-			return nil, err
-		}
-		ctx, disconnect := context.WithCancel(ctx)
-		attempt := &connection{ClientConn: conn, firstReport: &wire.Topology{}, address: d.address, direct: d.direct, disconnect: disconnect}
-		d.direct = !d.direct
-		defer func() {
-			if attempt != winner {
-				attempt.close()
+	for round := range attemptsMax {
+		if round == 0 || !d.mayWait() {
+			attempt, err := d.startAttempt(ctx, ended)
+			if err != nil {
+				return nil, err
 			}
-		}()
-		go func() {
-			attempt.err = attempt.openWatch(ctx)
-			ended <- attempt
-		}()
+			defer func() {
+				if attempt != winner {
+					attempt.close()
+				}
+			}()
+		}
 		select {
 		case first := <-ended:
 			if first.err != nil {
@@ -109,6 +106,21 @@ func (d *dialer) connect(ctx context.Context) (winner *connection, _ error) {
 		}
 	}
 	return nil, errNoResponse
+}
+
+func (d *dialer) startAttempt(ctx context.Context, ended chan<- *connection) (*connection, error) {
+	conn, err := d.newClient(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, disconnect := context.WithCancel(ctx)
+	attempt := &connection{ClientConn: conn, firstReport: &wire.Topology{}, address: d.address, direct: d.direct, disconnect: disconnect}
+	d.direct = !d.direct
+	go func() {
+		attempt.err = attempt.openWatch(ctx)
+		ended <- attempt
+	}()
+	return attempt, nil
 }
 
 // newClient gives gRPC all addresses of the name. It starts on the next whenever one fails or takes 250 ms.

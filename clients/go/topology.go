@@ -113,7 +113,8 @@ func (t *topology) close() {
 
 func (t *topology) dialer(address string) dialer {
 	options := append([]grpc.DialOption{grpc.WithTransportCredentials(t.transport)}, t.options...)
-	return dialer{address: address, options: options, lookup: net.DefaultResolver.LookupHost}
+	anotherResponds := func() bool { return len(t.links()) > 0 }
+	return dialer{address: address, options: options, lookup: net.DefaultResolver.LookupHost, mayWait: anotherResponds}
 }
 
 // currentRoute returns the route or nil, and a channel that is closed when that changes.

@@ -87,14 +87,18 @@ class Dialer:
         # A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
         self.direct = False
 
-    async def connect(self) -> Connection:
-        """Returns the result of the first attempt that ends."""
+    async def connect(self, may_wait: Callable[[], bool]) -> Connection:
+        """Returns the result of the first attempt that ends.
+
+        While `may_wait` is true, no further attempt starts. A fleet's would slow down a replica that is catching up.
+        """
         attempts: dict[asyncio.Task[Connection], tuple[grpc.aio.Channel, bool]] = {}
         try:
             for _ in range(ATTEMPTS):
-                channel = self._channel()
-                attempts[asyncio.create_task(_open_watch(channel, self.address))] = channel, self.direct
-                self.direct = not self.direct
+                if not attempts or not may_wait():
+                    channel = self._channel()
+                    attempts[asyncio.create_task(_open_watch(channel, self.address))] = channel, self.direct
+                    self.direct = not self.direct
                 done, _ = await asyncio.wait(attempts, timeout=ATTEMPT_INTERVAL_SECONDS, return_when="FIRST_COMPLETED")
                 for attempt in done:
                     connection = attempt.result()

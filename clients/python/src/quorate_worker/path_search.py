@@ -164,7 +164,7 @@ class PathSearch:
         dialer.direct = link.direct
         try:
             async with asyncio.timeout(timers.TIMEOUT):
-                new = await dialer.connect()
+                new = await dialer.connect(may_wait=lambda: True)
                 # The old connection may lead to a frozen leader, and so hide its successor.
                 is_newer = self._replicas.is_newer(new.first_report)
                 works = is_newer or await new.carries_large_packets(self._leader_id, self._current)

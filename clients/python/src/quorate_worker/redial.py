@@ -48,7 +48,7 @@ class Redialer:
         delay, has_responded, warn_at = 0.0, False, time.monotonic() + FAILING_SECONDS
         while True:
             try:
-                connection = await self._dialer.connect()
+                connection = await self._dialer.connect(may_wait=self._any_responds)
             except FAILURES as error:
                 self._on_failure(_describe(error))
                 if time.monotonic() >= warn_at:
