@@ -49,6 +49,6 @@ pub use provider::has_cipher_suite;
 pub use reload::RELOAD_INTERVAL;
 pub use replica::{ReplicaFiles, ReplicaTls};
 pub use rules::CertificateRules;
-pub use secret::{Secret, SecretError, Secrets};
+pub use secret::{Secret, SecretError, Secrets, is_misplaced_secret};
 pub use secret_tls::SecretTls;
 pub use self_signed::https_network;

@@ -3,6 +3,7 @@
 //! Neither `Debug` nor an error shows a secret. Replicas of different releases must derive the same values, so the
 //! derivations never change.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, fs, io};
@@ -14,6 +15,17 @@ use ring::rand::SystemRandom;
 /// A replica shows its certificate to anyone who connects, so a short secret could be guessed offline.
 const SECRET_CHARS_MIN: usize = 32;
 const LIST_BYTES_MAX: usize = 4096;
+/// Placeholders and references have these words. A random text has one of them less than once in ten million.
+const PLACEHOLDER_WORDS: [&str; 7] = [
+    "change",
+    "example",
+    "password",
+    "placeholder",
+    "quorate",
+    "replace",
+    "secret",
+];
+const DISTINCT_CHARS_MIN: usize = 6;
 const HKDF_SALT: &[u8] = b"quorate cluster secret";
 
 /// One secret of a cluster.
@@ -46,6 +58,12 @@ impl Secret {
     pub fn password(&self, user: &str) -> String {
         let hash = digest(&SHA256, format!("{user}:{}", self.0).as_bytes());
         base16ct::lower::encode_string(hash.as_ref())
+    }
+
+    /// A short name that tells this secret from others, and may be shown.
+    #[must_use]
+    pub fn id(&self) -> String {
+        base16ct::lower::encode_string(&self.key("id")[..4])
     }
 
     /// Derives a key with HKDF. Each use needs a label of its own.
@@ -88,6 +106,11 @@ impl Secrets {
                      separates secrets)"
                 )));
             }
+            if let Some(mistake) = mistaken_for_secret(word) {
+                return Err(invalid(format!(
+                    "has {mistake} in place of a secret (number {number})"
+                )));
+            }
             secrets.push(Secret(word.to_owned()));
         }
         if secrets.is_empty() {
@@ -98,7 +121,10 @@ impl Secrets {
 
     /// Reads and parses a file.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
-        let origin = format!("the secret file {}", path.display());
+        let origin = match is_misplaced_secret(path) {
+            true => "the secret file, whose name looks like a secret and is not shown,".to_owned(),
+            false => format!("the secret file {}", path.display()),
+        };
         let text = read_file(path).map_err(|error| SecretError {
             origin: origin.clone(),
             why: format!("cannot be read: {error}"),
@@ -116,6 +142,34 @@ impl Secrets {
     pub fn iter(&self) -> impl Iterator<Item = &Secret> {
         self.0.iter()
     }
+}
+
+/// Says what `word` is, if it is something that anyone can read in a manifest, and not a random text.
+fn mistaken_for_secret(word: &str) -> Option<&'static str> {
+    // Base64 has slashes too, but also capitals, and none of these signs.
+    let is_rooted = word.starts_with(['/', '.', '~']) && word.contains(['.', '_', '-']);
+    if word.contains('/') && (is_rooted || !word.contains(char::is_uppercase)) {
+        return Some("a path");
+    }
+    let lowercase = word.to_lowercase();
+    let is_unexpanded = word.starts_with(['$', '<', '{']) && word.ends_with([')', '>', '}']);
+    let is_placeholder = is_unexpanded
+        || PLACEHOLDER_WORDS.iter().any(|known| lowercase.contains(known))
+        || BTreeSet::from_iter(word.chars()).len() < DISTINCT_CHARS_MIN;
+    is_placeholder.then_some("a placeholder")
+}
+
+/// Whether the user has given a secret, a built-in password or a whole login where a file's name belongs.
+#[must_use]
+pub fn is_misplaced_secret(path: &Path) -> bool {
+    let name = path.to_string_lossy();
+    name.split(|c: char| c == ':' || c.is_whitespace()).any(|word| {
+        let is_base64 = word.ends_with('=');
+        word.len() >= SECRET_CHARS_MIN
+            && word
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || is_base64 && "+/=".contains(c))
+    })
 }
 
 fn read_file(path: &Path) -> io::Result<String> {
@@ -156,6 +210,60 @@ mod tests {
     fn generated_secrets_are_valid_and_differ() {
         let generate = || secrets(&Secret::generate_text().unwrap());
         assert_ne!(generate(), generate());
+    }
+
+    #[test]
+    fn paths_and_placeholders_are_no_secrets() {
+        for (text, want) in [
+            ("/run/keys/the_key_of_the_cluster_v2", "a path"),
+            ("vault:kv/data/production/cluster#key", "a path"),
+            ("/Users/Ann/Keys/production-cluster.txt", "a path"),
+            ("${THE_KEY_OF_THE_CLUSTER_FROM_VAULT}", "a placeholder"),
+            ("<64-hexadecimal-digits-from-openssl>", "a placeholder"),
+            ("CHANGE_THIS_TO_AT_LEAST_32_CHARACTERS", "a placeholder"),
+            (&"x".repeat(64), "a placeholder"),
+        ] {
+            let error = Secrets::parse(&format!("{OLD} {text}"), "")
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains(want) && !error.contains(text), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_outputs_of_usual_generators_are_secrets() {
+        for text in [
+            "/k3Zp0u/9vWm+Qx1aT7cLr4sHn8yBe2dJf6gUi5oXw0=",
+            "_k3Zp0u-9vWm-Qx1aT7cLr4sHn8yBe2dJf6gUi5oXw0",
+            "6f1c2a9e-7b3d-4e58-a0c4-91d27e5b8f36",
+            "$ie7Ahx{oo/Ng2eiy>ae9Phoh^z0Eeth4",
+        ] {
+            assert_eq!(secrets(text).first().0, text);
+        }
+    }
+
+    #[test]
+    fn a_secret_in_place_of_its_file_is_not_shown() {
+        let base64 = "/k3Zp0u/9vWm+Qx1aT7cLr4sHn8yBe2dJf6gUi5oXw0=";
+        for name in [
+            OLD,
+            base64,
+            &format!("{OLD}\n{NEW}\n"),
+            &format!("quorate-worker:{OLD}"),
+        ] {
+            let error = Secrets::read(Path::new(name)).unwrap_err().to_string();
+            assert!(
+                error.contains("looks like a secret") && !error.contains(&name[20..]),
+                "{error}"
+            );
+        }
+        let missing = "/run/keys/the_key_of_the_cluster_v2";
+        assert!(
+            Secrets::read(Path::new(missing))
+                .unwrap_err()
+                .to_string()
+                .contains(missing)
+        );
     }
 
     #[test]

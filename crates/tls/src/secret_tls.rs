@@ -1,6 +1,6 @@
 //! Mutual TLS between replicas that share a secret.
 //!
-//! Each secret yields the key of a CA. At its start, a replica signs a new certificate with the CA of its first secret,
+//! Each secret yields the key of a CA. At its start, and when its secrets change, a replica signs a new certificate with the CA of its first secret,
 //! and trusts the CAs of all. Nothing is stored. A secret's holder can sign any certificate, so host names and dates
 //! would prove nothing: every certificate has the same name, and is always valid.
 
@@ -8,6 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use quorate_host::Network;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
@@ -35,15 +36,21 @@ const ED25519_PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x
 /// Stands in for a file's path in errors.
 const ORIGIN: &str = "(derived from the secret)";
 
-/// The TLS configuration that a replica derives from the cluster's secrets.
+/// The TLS configuration that a replica derives from the cluster's secrets. Clones share it.
+#[derive(Clone)]
 pub struct SecretTls {
+    sides: Arc<ArcSwap<Sides>>,
+    /// Has no conditions. It tells the established connections of a change.
+    rules: LoadedRules,
+}
+
+struct Sides {
     outgoing: Arc<ClientSide>,
     incoming: Arc<ServerSide>,
 }
 
-impl SecretTls {
-    /// Derives the CAs, and signs this replica's certificate.
-    pub fn new(secrets: &Secrets) -> Result<Self, TlsError> {
+impl Sides {
+    fn new(secrets: &Secrets) -> Result<Self, TlsError> {
         let [cert, key, ca] = issue(secrets).map_err(|error| TlsError::Unusable {
             file: FileKind::Certificate,
             path: ORIGIN.into(),
@@ -58,26 +65,44 @@ impl SecretTls {
             incoming: server_config(&identity, clients, provider(), &[&TLS13], &[]).map_err(unusable)?,
         })
     }
+}
+
+impl SecretTls {
+    /// Derives the CAs, and signs this replica's certificate.
+    pub fn new(secrets: &Secrets) -> Result<Self, TlsError> {
+        Ok(Self {
+            sides: Arc::new(ArcSwap::from_pointee(Sides::new(secrets)?)),
+            rules: LoadedRules::default(),
+        })
+    }
+
+    /// Uses other secrets from now on, and closes the connections that a removed one has admitted.
+    pub fn replace(&self, secrets: &Secrets) -> Result<(), TlsError> {
+        self.sides.store(Arc::new(Sides::new(secrets)?));
+        self.rules.announce_change();
+        Ok(())
+    }
 
     /// Returns the network between replicas, on which each side proves that it has a secret that the other accepts.
     #[must_use]
     pub fn peer_network(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
-        let (outgoing, incoming) = (Arc::clone(&self.outgoing), Arc::clone(&self.incoming));
+        let (dialling, accepting) = (Arc::clone(&self.sides), self.clone());
         let network = TlsNetwork::new(
             inner,
-            Box::new(move || Arc::clone(&outgoing)),
+            Box::new(move || Arc::clone(&dialling.load().outgoing)),
             Some(Box::new(move |listener| {
-                let config = Arc::clone(&incoming);
+                let sides = Arc::clone(&accepting.sides);
                 TlsListener::with_reasons(
                     listener,
-                    LoadedRules::default(),
-                    Box::new(move || Arc::clone(&config)),
+                    accepting.rules.clone(),
+                    Box::new(move || Arc::clone(&sides.load().incoming)),
                     rejection_reason,
                 )
             })),
         );
         Arc::new(
             network
+                .refreshing(self.rules.clone())
                 .expecting_host(REPLICA_HOST)
                 .explaining(explain_dial_error),
         )

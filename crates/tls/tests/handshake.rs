@@ -627,7 +627,7 @@ async fn a_clients_certificate_from_the_replicas_ca_does_not_open_the_peer_port(
 
 /// Each letter stands for one secret.
 fn with_secrets(letters: &str) -> Arc<dyn Network> {
-    let secrets = Vec::from_iter(letters.chars().map(|letter| letter.to_string().repeat(32)));
+    let secrets = Vec::from_iter(letters.chars().map(|letter| format!("{letter}0123456").repeat(4)));
     let secrets = Secrets::parse(&secrets.join("\n"), "the test").unwrap();
     SecretTls::new(&secrets).unwrap().peer_network(Arc::new(Tcp))
 }
