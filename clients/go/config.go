@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"os"
+	"regexp"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -54,6 +55,11 @@ func NewConnFromEnv(config Config) (*Conn, error) {
 	return newConn(config, reloadingCredentials{transport, files})
 }
 
+// A secret, a built-in password or a whole login, in letters and digits or in base64.
+var misplacedPassword = regexp.MustCompile(`(^|:|\s)([0-9A-Za-z]{32,}|[0-9A-Za-z+/]{32,}=+)\s*$`)
+
+var errMisplacedPassword = errors.New("cannot read the password file, whose name looks like a password and is not shown")
+
 // password returns the current password, which is empty without a user.
 func (c Config) password() (string, error) {
 	switch {
@@ -65,5 +71,8 @@ func (c Config) password() (string, error) {
 		return c.Password, nil
 	}
 	content, err := readText(c.PasswordFile)
+	if err != nil && misplacedPassword.MatchString(c.PasswordFile) {
+		return "", errMisplacedPassword
+	}
 	return strings.TrimRight(string(content), "\r\n"), err
 }

@@ -32,8 +32,10 @@ type fake struct {
 	// The forwarded probes that named the connection to replace.
 	replacingProbes atomic.Int32
 	// While this is set, the probes for the leader are counted and get no response.
-	isLeaderSlow atomic.Bool
-	heldProbes   atomic.Int32
+	isLeaderSlow  atomic.Bool
+	heldProbes    atomic.Int32
+	tokenRenewals atomic.Int32
+	rejectsTokens atomic.Bool
 	// The ordinary topology streams so far: one for each connection. Then the hurried ones that are open.
 	watches, hurriedWatches atomic.Int32
 	// Whether only hurried streams name a new leader.
@@ -148,7 +150,11 @@ func (f *fake) serve(node uint64, stream grpc.ServerStream) error {
 				f.replacingProbes.Add(1)
 			}
 			return stream.SendMsg(&wire.Empty{})
+		} else if method == "/quorate.proxy.v1.Proxy/RenewToken" && f.rejectsTokens.Load() {
+			return status.Error(codes.Unauthenticated, "the password has changed")
 		} else if method == "/quorate.proxy.v1.Proxy/RenewToken" {
+			stream.SetTrailer(metadata.Pairs("quorate-token", call.header("token"), "quorate-token-ttl-ms", "86400000"))
+			f.tokenRenewals.Add(1)
 			return status.Error(codes.Unimplemented, "tokens are scripted")
 		} else {
 			f.arrivals <- call

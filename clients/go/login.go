@@ -68,6 +68,13 @@ func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) 
 	if l.token() != stale {
 		return nil
 	}
+	// The cluster has usually rejected the token because it has the file's new password now.
+	if password, isNew := l.readPassword(); isNew && l.hasLoggedIn && l.pausedUntil.IsZero() {
+		if token, err := l.requestToken(ctx, conn, password); err == nil {
+			l.switchTo(password, token)
+			return nil
+		}
+	}
 	for l.hasPasswordToTry() {
 		token, err := l.requestToken(ctx, conn, l.password)
 		switch result := status.Convert(err); {
@@ -95,7 +102,7 @@ func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) 
 	return status.Errorf(code, "cannot log in as %q: wrong user name or password; %s", l.config.User, remedy)
 }
 
-// hasPasswordToTry reads the file only after a rejection, so that an operator can update it before the cluster.
+// hasPasswordToTry gives up the password only after a rejection, so that an operator can update the file before the cluster.
 func (l *login) hasPasswordToTry() bool {
 	if l.pausedUntil.IsZero() {
 		return true
@@ -160,10 +167,9 @@ func (l *login) exchange(t *topology, old string) time.Duration {
 	return time.Duration(ttl) * time.Millisecond / renewalsPerTTL
 }
 
-// followPasswordFile replaces the token before a rotation of the secret revokes it.
+// followPasswordFile logs in with a new password as soon as the cluster has it, so that no failover has to.
 func (l *login) followPasswordFile(t *topology) {
-	// Only a built-in login has two valid passwords at once, and a try costs it no hash.
-	for l.isBuiltIn() && l.config.PasswordFile != "" && t.ctx.Err() == nil {
+	for l.config.PasswordFile != "" && t.ctx.Err() == nil {
 		sleep(t.ctx, jitter(loginPause), nil)
 		l.switchPassword(t)
 	}
@@ -181,14 +187,23 @@ func (l *login) switchPassword(t *topology) {
 	if !isNew {
 		return
 	}
+	if !l.isBuiltIn() {
+		// A try of the password would cost a hash. The exchange logs in once the cluster rejects the token.
+		l.exchange(t, l.token())
+		return
+	}
 	route := t.wait(ctx)
 	if route == nil {
 		return
 	}
 	defer context.AfterFunc(route.ctx, cancel)()
 	if token, err := l.requestToken(ctx, route.conn, password); err == nil && l.lock(ctx) {
-		l.latest.Store(token)
-		l.password, l.pausedUntil, l.pause = password, time.Time{}, 0
+		l.switchTo(password, token)
 		l.unlock()
 	}
+}
+
+func (l *login) switchTo(password, token string) {
+	l.latest.Store(token)
+	l.password, l.pausedUntil, l.pause = password, time.Time{}, 0
 }

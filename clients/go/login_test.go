@@ -3,6 +3,7 @@ package quorate
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,7 +46,32 @@ func TestThePasswordFileMayChangeBeforeTheCluster(t *testing.T) {
 	f := newFake(t, Config{User: "u", PasswordFile: file})
 	write(t, file, "new")
 	equal(t, f.logIn("old", "old"), codes.OK)
-	equal(t, f.logIn("new", "old", "new"), codes.OK)
+	equal(t, f.logIn("old", "new", "old"), codes.OK)
+	equal(t, f.logIn("new", "new"), codes.OK)
+}
+
+func TestAStoredUserLogsInOnceItsTokenIsRejected(t *testing.T) {
+	file := passwordFile(t)
+	f := newFake(t, Config{User: "u", PasswordFile: file})
+	f.logIn("old", "old")
+	// The regular exchange rests for hours afterwards, so the next one is due to the file.
+	for f.tokenRenewals.Load() == 0 {
+		equal(t, f.ctx.Err(), nil)
+		time.Sleep(time.Millisecond)
+	}
+	write(t, file, "new")
+	f.rejectsTokens.Store(true)
+	arrival, request := f.at(1), &wire.AuthenticateRequest{}
+	equal(t, arrival.RecvMsg(request), nil)
+	equal(t, request.Password, "new")
+}
+
+func TestABuiltInPasswordInPlaceOfItsFileIsNotShown(t *testing.T) {
+	password := strings.Repeat("0123456789abcdef", 4)
+	for _, name := range []string{password + "\n", "quorate-worker:" + password} {
+		_, err := Config{User: "quorate-worker", PasswordFile: name}.password()
+		equal(t, err, errMisplacedPassword)
+	}
 }
 
 func TestARunningClientWaitsForThePasswordFileAndBacksOff(t *testing.T) {

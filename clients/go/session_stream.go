@@ -167,6 +167,7 @@ func (s *sessionStream) renewed(resumeWithinMs uint64) {
 		s.runs.onTimelyRenewal()
 	}
 	s.warning.Reset(s.keepalive() + warningInterval)
+	s.lastError.Store("")
 	s.resumeWithin = time.Duration(resumeWithinMs) * time.Millisecond
 }
 

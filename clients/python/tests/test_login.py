@@ -44,7 +44,16 @@ def test_the_file_may_change_before_the_cluster(file: Path) -> None:
     token = Token(Login("u", password_file=file))
     file.write_text("new")
     assert log_in(token, "old") == (Code.OK, ["old"])
-    assert log_in(token, "new") == (Code.OK, ["old", "new"])
+    assert log_in(token, "old") == (Code.OK, ["new", "old"])
+    assert log_in(token, "new") == (Code.OK, ["new"])
+
+
+@pytest.mark.parametrize("name", ["{}\n", "quorate-worker:{}"])
+def test_a_built_in_password_in_place_of_its_file_is_not_shown(name: str) -> None:
+    password = "0123456789abcdef" * 4
+    with pytest.raises(ValueError, match="looks like a password") as raised:
+        Login("quorate-worker", password_file=name.format(password))
+    assert password not in str(raised.value)
 
 
 def test_a_running_client_waits_for_the_file_and_backs_off(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,7 +89,7 @@ def test_only_a_built_in_login_takes_a_new_password_before_a_rejection(
     file: Path, monkeypatch: pytest.MonkeyPatch, user: str, want: list[str]
 ) -> None:
     monkeypatch.setattr(login.timers, "LOGIN_PAUSE", 0)
-    token, sent = Token(Login(user, password_file=file)), []
+    token, sent, exchanged = Token(Login(user, password_file=file)), [], set()
 
     async def authenticate(request: AuthenticateRequest) -> AuthenticateResponse:
         sent.append(request.password)
@@ -95,6 +104,7 @@ def test_only_a_built_in_login_takes_a_new_password_before_a_rejection(
         route = SimpleNamespace(channel=channel, guard=contextlib.nullcontext)
         topology: Any = SimpleNamespace(wait_for_leader=lambda: asyncio.sleep(0, route))
         monkeypatch.setattr(token, "_keep_exchanging", lambda _: asyncio.Event().wait())
+        monkeypatch.setattr(token, "_exchange", lambda _, old: asyncio.sleep(0, exchanged.add(old)))
         await token.renew(channel, "")
         file.write_text("typo")
         following = asyncio.create_task(token.keep_fresh(topology))
@@ -104,3 +114,5 @@ def test_only_a_built_in_login_takes_a_new_password_before_a_rejection(
 
     asyncio.run(run())
     assert (sent, token.value) == (want, want[-1])
+    # A stored user asks whether its token still counts, which costs no hash.
+    assert exchanged == ({"old"} if user == "u" else set())

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use quorate_api::etcdserverpb::AuthenticateRequest;
-use quorate_tls::BuiltInLogin;
+use quorate_tls::{BuiltInLogin, Secrets, is_misplaced_secret};
 
 use crate::environment::variable;
 use crate::error::Error;
@@ -17,7 +17,14 @@ const PASSWORD_FILE_VARIABLE: &str = "QUORATE_PASSWORD_FILE";
 pub struct Credentials {
     pub(crate) name: String,
     pub(crate) password: String,
-    password_file: Option<PathBuf>,
+    file: Option<PasswordFile>,
+}
+
+/// A file from which the password can be read again.
+#[derive(Clone, PartialEq, Eq)]
+enum PasswordFile {
+    Password(PathBuf),
+    Secret(PathBuf),
 }
 
 impl PartialEq for Credentials {
@@ -41,14 +48,14 @@ impl Credentials {
         Self {
             name: name.into(),
             password: password.into(),
-            password_file: None,
+            file: None,
         }
     }
 
     /// Parses `name:password`, or `name` together with a file that holds the password. The password may
     /// contain colons. The file is UTF-8, or UTF-16 with a byte order mark, and its trailing line endings are
-    /// ignored. A client rereads the file when the cluster rejects the password. If it has logged in before, its
-    /// calls and sessions then wait for the right one. A built-in login follows its file within seconds.
+    /// ignored. A client follows the file within seconds of the cluster accepting its new password. If it has logged in
+    /// before and its password is rejected, its calls and sessions wait for the right one.
     ///
     /// Fails with [`Error::Invalid`] if the name or password is missing, the password is given twice, or the
     /// file is unreadable. No error contains the password.
@@ -71,9 +78,19 @@ impl Credentials {
         }
         Ok(Self {
             // Opening a pipe for the second time would block.
-            password_file: password_file.filter(|file| file.is_file()).map(Path::to_owned),
+            file: password_file
+                .filter(|file| file.is_file())
+                .map(|file| PasswordFile::Password(file.to_owned())),
             ..Self::new(name, password)
         })
+    }
+
+    /// For the commands: a built-in login that follows the first secret of this file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn following_secret_file(self, path: PathBuf) -> Self {
+        let file = Some(PasswordFile::Secret(path));
+        Self { file, ..self }
     }
 
     pub(crate) fn request(&self) -> AuthenticateRequest {
@@ -88,13 +105,17 @@ impl Credentials {
     }
 
     pub(crate) fn can_reload(&self) -> bool {
-        self.password_file.is_some()
+        self.file.is_some()
     }
 
     /// Reads the password file again, and returns whether it holds a different password.
     pub(crate) fn reload(&mut self) -> bool {
-        match self.password_file.as_deref().map(read_password) {
-            Some(Ok(password)) if password != self.password => {
+        let found = self.file.as_ref().and_then(|file| match file {
+            PasswordFile::Password(path) => read_password(path).ok(),
+            PasswordFile::Secret(path) => Some(Secrets::read(path).ok()?.first().password(&self.name)),
+        });
+        match found {
+            Some(password) if password != self.password => {
                 self.password = password;
                 true
             }
@@ -119,13 +140,29 @@ impl Credentials {
 }
 
 fn read_password(path: &Path) -> Result<String, Error> {
-    quorate_text_file::read_secret(path)
-        .map_err(|error| Error::invalid("password-file", format!("{}: {error}", path.display())))
+    quorate_text_file::read_secret(path).map_err(|error| {
+        let name = path.to_string_lossy();
+        let shown = match is_misplaced_secret(path) {
+            true => "the name looks like a password, and is not shown",
+            false => &name,
+        };
+        Error::invalid("password-file", format!("{shown}: {error}"))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_built_in_password_in_place_of_its_file_is_not_shown() {
+        let password = "0123456789abcdef".repeat(4);
+        for name in [format!("{password}\n"), format!("quorate-worker:{password}")] {
+            let error = Credentials::parse("quorate-worker", Some(Path::new(&name))).unwrap_err();
+            assert!(error.to_string().contains("looks like a password"), "{error}");
+            assert!(!error.to_string().contains(&password), "{error}");
+        }
+    }
 
     #[test]
     fn the_password_follows_the_first_colon_and_is_never_shown() {

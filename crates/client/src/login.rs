@@ -73,12 +73,23 @@ impl Login {
             return retry_status();
         }
         let has_logged_in = sent.is_some();
+        // The cluster has usually rejected the token because it has the file's new password now.
+        let mut changed = state.credentials.clone();
+        if has_logged_in
+            && state.paused_until.is_none()
+            && changed.reload()
+            && let Ok(token) = authenticate(changed.request()).await
+            && let Ok(token) = HeaderValue::from_str(&token)
+        {
+            *state = State::new(changed);
+            self.store(token);
+            return retry_status();
+        }
         while state.has_password_to_try() {
             let response = authenticate(state.credentials.request()).await;
             match response.map(|token| HeaderValue::from_str(&token)) {
-                Ok(Ok(mut token)) => {
-                    token.set_sensitive(true);
-                    *self.stored_token() = Some(token);
+                Ok(Ok(token)) => {
+                    self.store(token);
                     state.pause = Duration::ZERO;
                     return retry_status();
                 }
@@ -90,11 +101,8 @@ impl Login {
         state.rejection_status(has_logged_in)
     }
 
-    /// Whether a new password in the file is used before the old one is rejected. Only a built-in login has two valid
-    /// passwords at once, during a rotation of the secret, and a try costs it no hash.
-    pub(crate) async fn follows_file(&self) -> bool {
-        let state = self.state.lock().await;
-        state.credentials.is_built_in() && state.credentials.can_reload()
+    pub(crate) async fn has_file(&self) -> bool {
+        self.state.lock().await.credentials.can_reload()
     }
 
     /// The credentials with the file's password, if the client has logged in with another.
@@ -104,8 +112,12 @@ impl Login {
     }
 
     /// Takes `credentials`, and the `token` that the cluster has issued for them.
-    pub(crate) async fn switch_to(&self, credentials: Credentials, mut token: HeaderValue) {
+    pub(crate) async fn switch_to(&self, credentials: Credentials, token: HeaderValue) {
         *self.state.lock().await = State::new(credentials);
+        self.store(token);
+    }
+
+    fn store(&self, mut token: HeaderValue) {
         token.set_sensitive(true);
         *self.stored_token() = Some(token);
     }
@@ -124,7 +136,7 @@ impl State {
         }
     }
 
-    /// Reads the file only after a rejection, so that an operator can update it before the cluster.
+    /// Gives up the password only after a rejection, so that an operator can update the file before the cluster.
     fn has_password_to_try(&mut self) -> bool {
         self.paused_until
             .take_if(|end| self.credentials.reload() || Instant::now() >= *end);

@@ -66,8 +66,9 @@ async fn the_file_may_change_before_the_cluster() {
     let login = site.client();
     fs::write(&site.file, "new").unwrap();
     assert_eq!(site.log_in(&login).await, r#"accepted ["old"]"#);
+    assert_eq!(site.log_in(&login).await, r#"accepted ["new", "old"]"#);
     site.change_password();
-    assert_eq!(site.log_in(&login).await, r#"accepted ["old", "new"]"#);
+    assert_eq!(site.log_in(&login).await, r#"accepted ["new"]"#);
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,17 +113,14 @@ async fn a_rejection_is_final_at_startup_and_without_a_file() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_built_in_login_takes_a_new_password_before_a_rejection() {
+async fn a_built_in_login_takes_a_new_password_before_a_rejection() {
     let site = Site::new("built-in");
-    assert!(!site.client().follows_file().await);
     let login = Login::new(Credentials::parse("quorate-worker", Some(&site.file)).unwrap());
-    assert!(login.follows_file().await);
     site.log_in(&login).await;
     assert_eq!(login.changed_credentials().await, None);
 
     fs::write(&site.file, "new").unwrap();
     let changed = login.changed_credentials().await.unwrap();
-    assert_eq!(site.log_in(&login).await, r#"accepted ["old"]"#);
     site.change_password();
     let token = HeaderValue::from_static("of the new password");
     login.switch_to(changed, token.clone()).await;

@@ -47,14 +47,18 @@ pub(crate) async fn keep_token_fresh(topology: &Topology) {
 
 /// Never returns. Until the cluster accepts the file's password, the client keeps its old one and its token.
 async fn follow_password_file(topology: &Topology, login: &Login) {
-    if !login.follows_file().await {
+    if !login.has_file().await {
         return pending().await;
     }
     loop {
         sleep(jittered(LOGIN_PAUSE, entropy::random_fraction())).await;
-        if let Some(credentials) = login.changed_credentials().await
-            && let Ok(Some(token)) = timeout(TIMEOUT, request_token(topology, &credentials)).await
-        {
+        let (Some(credentials), Some(old)) = (login.changed_credentials().await, login.token()) else {
+            continue;
+        };
+        if !credentials.is_built_in() {
+            // A try of the password would cost a hash. The exchange logs in once the cluster rejects the token.
+            let _ = timeout(TIMEOUT, exchange(topology, login, &old)).await;
+        } else if let Ok(Some(token)) = timeout(TIMEOUT, request_token(topology, &credentials)).await {
             login.switch_to(credentials, token).await;
         }
     }

@@ -2,10 +2,14 @@
 
 import codecs
 import os
+import re
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import grpc
+
+# A secret, a built-in password or a whole login, in letters and digits or in base64.
+MISPLACED_PASSWORD = re.compile(r"(^|:|\s)([0-9A-Za-z]{32,}|[0-9A-Za-z+/]{32,}=+)\s*$")
 
 
 @dataclass(frozen=True)
@@ -28,10 +32,10 @@ class Tls:
 
 @dataclass(frozen=True)
 class Login:
-    """A user with a password, or with a file that is read again when the cluster rejects the password.
+    """A user with a password, or with a file that a channel follows once the cluster accepts its new password.
 
-    If a channel with a file has logged in before, its calls and workers then wait for the right password.
-    A built-in login follows its file within seconds.
+    If a channel with a file has logged in before and its password is rejected, its calls and workers wait for the
+    right one.
     """
 
     user: str
@@ -41,6 +45,8 @@ class Login:
     def __post_init__(self) -> None:
         if not self.user or bool(self.password) == bool(self.password_file):
             raise ValueError("a login needs a user, and either a password or a password file")
+        if MISPLACED_PASSWORD.search(str(self.password_file)) and not os.path.exists(str(self.password_file)):
+            raise ValueError("cannot read the password file, whose name looks like a password and is not shown")
         self.current_password()
 
     def current_password(self) -> str:

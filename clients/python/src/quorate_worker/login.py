@@ -36,6 +36,12 @@ class Token:
         async with self._renewing:
             if self.value != stale:
                 return
+            # The cluster has usually rejected the token because it has the file's new password now.
+            password = self._read_password()
+            if password != self._password and self._has_logged_in and self._paused_until is None:
+                with contextlib.suppress(grpc.aio.AioRpcError):
+                    self._switch_to(password, await self._request_token(channel, password))
+                    return
             while self._has_password_to_try():
                 try:
                     self.value = await self._request_token(channel, self._password)
@@ -72,7 +78,7 @@ class Token:
         return self._password
 
     def _has_password_to_try(self) -> bool:
-        """Reads the file only after a rejection, so that an operator can update it before the cluster."""
+        """Gives up the password only after a rejection, so that an operator can update the file before the cluster."""
         if self._paused_until is not None:
             rejected, self._password = self._password, self._read_password()
             if self._password != rejected or time.monotonic() >= self._paused_until:
@@ -89,21 +95,28 @@ class Token:
     async def keep_fresh(self, topology: Topology) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._keep_exchanging(topology))
-            # Only a built-in login has two valid passwords at once, and a try costs it no hash.
-            if self._login.user in BUILT_IN_LOGINS and self._login.password_file:
+            if self._login.password_file:
                 tasks.create_task(self._follow_password_file(topology))
 
     async def _follow_password_file(self, topology: Topology) -> None:
-        """Replaces the token before a rotation of the secret revokes it. A rejected password changes nothing."""
+        """Logs in with a new password as soon as the cluster has it, so that no failover has to."""
         while True:
             await asyncio.sleep(jitter(timers.LOGIN_PAUSE))
-            if self.value and (password := self._read_password()) != self._password:
-                route = await topology.wait_for_leader()
-                with contextlib.suppress(grpc.aio.AioRpcError, TimeoutError):
-                    async with asyncio.timeout(timers.TIMEOUT), route.guard():
-                        token = await self._request_token(route.channel, password)
-                    async with self._renewing:
-                        self.value, self._password, self._paused_until, self._pause = token, password, None, 0
+            if not self.value or (password := self._read_password()) == self._password:
+                continue
+            if self._login.user not in BUILT_IN_LOGINS:
+                # A try of the password would cost a hash. The exchange logs in once the cluster rejects the token.
+                await self._exchange(topology, self.value)
+                continue
+            route = await topology.wait_for_leader()
+            with contextlib.suppress(grpc.aio.AioRpcError, TimeoutError):
+                async with asyncio.timeout(timers.TIMEOUT), route.guard():
+                    token = await self._request_token(route.channel, password)
+                async with self._renewing:
+                    self._switch_to(password, token)
+
+    def _switch_to(self, password: str, token: str) -> None:
+        self.value, self._password, self._paused_until, self._pause = token, password, None, 0
 
     async def _keep_exchanging(self, topology: Topology) -> None:
         """Exchanges the token before it expires. A use extends it only at one replica, and not at the next leader."""
