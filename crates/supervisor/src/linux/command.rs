@@ -13,13 +13,37 @@ use crate::settings::Service;
 
 const TOKEN_VARIABLE: &str = "QUORATE_FENCING_TOKEN";
 
+/// The variables that hold this process's own login, or the operator's.
+fn credential_variables() -> impl Iterator<Item = &'static str> {
+    let own = [
+        "QUORATE_USER",
+        "QUORATE_PASSWORD_FILE",
+        "QUORATE_SECRET",
+        "QUORATE_SECRET_FILE",
+    ];
+    // An operator's shell has these for etcdctl. Any other user in them is meant for the program.
+    let is_operator =
+        env::var("ETCDCTL_USER").is_ok_and(|user| user.split(':').next() == Some("quorate-operator"));
+    let of_etcdctl = is_operator.then_some(["ETCDCTL_USER", "ETCDCTL_PASSWORD"]);
+    let all = own.into_iter().chain(of_etcdctl.into_iter().flatten());
+    all.filter(|name| env::var_os(name).is_some())
+}
+
+pub(super) fn log_withheld_variables() {
+    let variables = Vec::from_iter(credential_variables()).join(" ");
+    if !variables.is_empty() {
+        tracing::info!(
+            variables,
+            "programs and hooks do not get these variables; to give one a login, start it through `env`"
+        );
+    }
+}
+
 pub(super) fn without_credentials(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    command
-        .env_remove("QUORATE_USER")
-        .env_remove("QUORATE_PASSWORD_FILE")
-        .env_remove("QUORATE_SECRET")
-        .env_remove("QUORATE_SECRET_FILE");
+    for name in credential_variables() {
+        command.env_remove(name);
+    }
     command
 }
 

@@ -38,6 +38,7 @@ pub async fn run_program(
     if !command::is_executable(&name) {
         return Err(not_started(io::Error::other("there is no such executable file")));
     }
+    command::log_withheld_variables();
     let service = Service {
         program: program.to_vec(),
         ..Service::default()

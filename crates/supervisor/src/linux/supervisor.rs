@@ -47,6 +47,7 @@ pub fn run(
             None => Signals::install(),
         };
         let signals = signals.map_err(setup_error("install signal handlers"))?;
+        super::command::log_withheld_variables();
         // Checks the connection settings before anything is changed.
         let connection = Connection::new(connect)?;
         let children = Children::new().map_err(setup_error("supervise processes through /proc"))?;
