@@ -32,6 +32,8 @@ services:
       QUORATE_TLS_KEY: /etc/quorate/tls/tls.key
       QUORATE_TLS_CA: /etc/quorate/tls/tls.crt
       QUORATE_TLS_CLIENT_CA: /etc/quorate/tls/tls.crt
+      # A client needs that certificate, and then no login.
+      QUORATE_OPEN_CLIENT_PORT: "true"
       # Milvus never compacts; its own manifests give etcd these.
       QUORATE_AUTO_COMPACTION_MODE: revision
       QUORATE_AUTO_COMPACTION_RETENTION: "1000"

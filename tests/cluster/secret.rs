@@ -7,27 +7,51 @@ use std::process::Command;
 use quorate_api::v1::LeaderChangeReason;
 use quorate_local::Process;
 
-use crate::support::{LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, kill, read_log, terminate, test_dir};
+use crate::support::{
+    LONG_TIMEOUT, QUORATE_BIN, TestCluster, WAIT, kill, read_log, terminate, test_dir, wait_for_exit,
+};
 
 const OLD: &str = "old-0123456789abcdef0123456789abcdef";
 const NEW: &str = "new-0123456789abcdef0123456789abcdef";
 const OTHER_SECRET: &str = "the other side has another secret";
 
-/// Starts three replicas with [`OLD`]. Each later start reads the returned file again.
+/// Starts three replicas with [`OLD`] in the returned file. Their client ports are open.
 async fn start() -> (TestCluster, PathBuf) {
     let directory = test_dir();
     let file = directory.path().join("secret");
     fs::write(&file, OLD).unwrap();
     let flag = format!("--secret-file={}", file.display());
-    let cluster = TestCluster::start_in_dir(directory, 3, |config| config.argument(flag)).await;
+    let cluster = TestCluster::start_in_dir(directory, 3, |config| {
+        config.argument(flag).argument("--open-client-port")
+    })
+    .await;
     (cluster, file)
+}
+
+fn replace(file: &Path, secrets: &str) {
+    let next = file.with_extension("next");
+    fs::write(&next, secrets).unwrap();
+    fs::rename(next, file).unwrap();
 }
 
 /// Returns a program that runs a replica with `open_peer_port`.
 fn with_open_peer_port(beside: &Path) -> PathBuf {
-    let path = beside.with_file_name("open");
+    program(beside, &format!("exec '{QUORATE_BIN}' \"$@\" --open-peer-port"))
+}
+
+/// Returns a program that runs a replica with a secret file of its own, because the others follow `file`.
+fn with_other_secret(file: &Path, secret: &str) -> PathBuf {
+    let other = file.with_extension("other");
+    fs::write(&other, secret).unwrap();
+    let [old, new] = [file, &other].map(|file| format!("'--secret-file={}'", file.display()));
+    let swap = format!(r#"for word; do shift; [ "$word" = {old} ] && word={new}; set -- "$@" "$word"; done"#);
+    program(file, &format!("{swap}\nexec '{QUORATE_BIN}' \"$@\""))
+}
+
+fn program(beside: &Path, script: &str) -> PathBuf {
+    let path = beside.with_file_name("program");
     // A child writes it. A file that this process has open for writing could be busy when another thread forks.
-    let script = format!("#!/bin/sh\nexec '{QUORATE_BIN}' \"$@\" --open-peer-port\n");
+    let script = format!("#!/bin/sh\n{script}\n");
     let mut write = Command::new("sh");
     write.args(["-c", r#"printf %s "$1" >"$0" && chmod +x "$0""#]);
     assert!(write.arg(&path).arg(script).status().unwrap().success());
@@ -40,20 +64,16 @@ async fn wait_for_log(processes: &[&Process], text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_rolling_restarts_rotate_the_secret_under_load() {
+async fn the_secret_is_rotated_under_load_without_a_restart() {
     let (cluster, file) = start().await;
     let load = cluster.start_workload("rotation").await;
-    for secrets in [
-        format!("{OLD}\n{NEW}\n"),
-        format!("{NEW}\n{OLD}\n"),
-        NEW.to_owned(),
-    ] {
-        fs::write(&file, secrets).unwrap();
+    for (step, secrets) in (1..).zip([[OLD, NEW].join("\n"), [NEW, OLD].join("\n"), NEW.to_owned()]) {
+        replace(&file, &secrets);
         for process in cluster.processes() {
-            terminate(process).await;
-            cluster.restart(process).await;
-            load.progress(20, LONG_TIMEOUT).await.unwrap();
+            let has_loaded = async || read_log(process).matches("loaded the changed secrets").count() == step;
+            WAIT.until("the replica has the secrets", has_loaded).await;
         }
+        load.progress(100, LONG_TIMEOUT).await.unwrap();
     }
     cluster.check_workload_without_failures(load).await;
     for log in cluster.processes().iter().map(read_log) {
@@ -64,11 +84,17 @@ async fn three_rolling_restarts_rotate_the_secret_under_load() {
 
     let followers = cluster.followers().await;
     terminate(followers[0]).await;
-    fs::write(&file, OLD).unwrap();
-    followers[0].start().unwrap();
+    let stale = with_other_secret(&file, OLD);
+    followers[0].start_with(&stale).unwrap();
     wait_for_log(&followers[..1], OTHER_SECRET).await;
     wait_for_log(&followers[1..], OTHER_SECRET).await;
     assert!(!followers[0].is_ready().await);
+
+    let mut status = tokio::process::Command::new(QUORATE_BIN);
+    status.args(["status", "--seeds", &cluster.seeds().join(",")]);
+    let page = String::from_utf8(status.output().await.unwrap().stdout).unwrap();
+    let page = Vec::from_iter(page.split_whitespace()).join(" ");
+    assert!(page.contains("do not take a step of a rotation now"), "{page}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,8 +111,13 @@ async fn a_member_without_the_secret_stays_out_and_both_sides_say_why() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_cannot_join_and_both_sides_say_why() {
     let (mut cluster, file) = start().await;
-    fs::write(&file, NEW).unwrap();
-    cluster.add().unwrap();
+    // Without its file, the new replica exits, and the members keep their secret.
+    fs::remove_file(&file).unwrap();
+    wait_for_exit(cluster.add().unwrap()).await;
+    replace(&file, OLD);
+    cluster.processes()[3]
+        .start_with(&with_other_secret(&file, NEW))
+        .unwrap();
     let processes = Vec::from_iter(cluster.processes());
     let (members, outsider) = processes.split_at(3);
     wait_for_log(outsider, OTHER_SECRET).await;
@@ -101,7 +132,6 @@ async fn a_stranger_cannot_join_and_both_sides_say_why() {
     assert_eq!(client.members().len(), 3);
 
     kill(outsider[0]).await;
-    fs::write(&file, OLD).unwrap();
     outsider[0].start_with(Path::new(QUORATE_BIN)).unwrap();
     WAIT.until("it joins with the right secret", async || {
         client.members().len() == 4

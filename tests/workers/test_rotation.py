@@ -239,6 +239,10 @@ def test_the_secret_is_replaced_while_workers_take_items(built: Built, tmp_path:
                 run(f"quorate pool put {pool.name} {count} plain --deadline-ms={WAIT_SECONDS}s")
         return count
 
+    def replicas_have_the_secrets() -> bool:
+        status = " ".join(run("quorate status || true").split())
+        return "secrets all replicas" in status and "differ" not in status
+
     def restart(name: str, by: signal.Signals) -> None:
         cluster.stop(name, by=by)
         cluster.start(name)
@@ -256,15 +260,17 @@ def test_the_secret_is_replaced_while_workers_take_items(built: Built, tmp_path:
         pools = {language: stack.enter_context(Pool(cluster, program)) for language, program in worker_programs(built).items()}
         for language, pool in pools.items():
             pool.start(language, ttl=SESSION_TTL, **login)
-        cluster.spawn("role", [built("quorate"), *ROLE], env=ENVIRONMENT | login | {"QUORATE_SEEDS": cluster.seeds})
+        secret = {"QUORATE_SECRET_FILE": tmp_path / "quorate.secret"}
+        cluster.spawn("role", [built("quorate"), *ROLE], env=ENVIRONMENT | secret | {"QUORATE_SEEDS": cluster.seeds})
         wait_for(lambda: role_starts(cluster))
 
         putting = background.submit(put_items)
         try:
             for step in steps(manual("security.md", "Rotate the secret")):
                 run(step)
-                for name in cluster.members:
-                    restart(name, signal.SIGTERM)
+                wait_for(replicas_have_the_secrets)
+                # The clients read their files once a second.
+                time.sleep(RELOAD_SECONDS)
                 cluster.reconnect(login=operator())
                 restart(cluster.leader(), signal.SIGKILL)
             # A holder that could not log in again would have stopped by now.

@@ -10,7 +10,7 @@ use quorate_config::SecretSource;
 use quorate_config::address::{Endpoint, endpoints};
 use quorate_config::environment::Environment;
 use quorate_config::value::millis;
-use quorate_tls::BuiltInLogin;
+use quorate_tls::{BuiltInLogin, Secrets};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
@@ -121,14 +121,30 @@ impl ConnectionFlags {
             (None, Some(_)) => Err(Failure::Usage(
                 "--password-file needs --user or QUORATE_USER".to_owned(),
             )),
-            (None, None) => Ok(self
-                .password_of(login)?
-                .map(|password| Credentials::new(login.name(), password))),
+            (None, None) => self.built_in_credentials(login),
         }
     }
 
+    /// They follow the secret's file, so that a command outlasts a rotation.
+    pub(crate) fn built_in_credentials(&self, login: BuiltInLogin) -> Result<Option<Credentials>, Failure> {
+        let Some(password) = self.password_of(login)? else {
+            return Ok(None);
+        };
+        let credentials = Credentials::new(login.name(), password);
+        Ok(Some(match secret_source(self.secret_file.clone())? {
+            Some(SecretSource::File(path)) => credentials.following_secret_file(path),
+            _ => credentials,
+        }))
+    }
+
     pub(crate) fn password_of(&self, login: BuiltInLogin) -> Result<Option<String>, Failure> {
-        built_in_password(self.secret_file.clone(), login)
+        Ok(self
+            .secrets()?
+            .map(|secrets| secrets.first().password(login.name())))
+    }
+
+    pub(crate) fn secrets(&self) -> Result<Option<Secrets>, Failure> {
+        load_secrets(self.secret_file.clone())
     }
 
     pub(crate) fn tls(&self) -> Result<Option<TlsFiles>, Failure> {
@@ -159,16 +175,16 @@ impl ConnectionFlags {
     }
 }
 
-/// The password from the first secret of `--secret-file` or of the variables, if there is one.
-pub(crate) fn built_in_password(
-    secret_file: Option<PathBuf>,
-    login: BuiltInLogin,
-) -> Result<Option<String>, Failure> {
-    let source =
-        SecretSource::choose(secret_file, &Environment::new(std::env::vars_os())).map_err(Failure::Usage)?;
-    let secrets = source.as_ref().map(SecretSource::load).transpose();
-    let secrets = secrets.map_err(|error| Failure::Usage(error.to_string()))?;
-    Ok(secrets.map(|secrets| secrets.first().password(login.name())))
+/// The secrets of `--secret-file` or of the variables, if there are any.
+pub(crate) fn load_secrets(secret_file: Option<PathBuf>) -> Result<Option<Secrets>, Failure> {
+    let secrets = secret_source(secret_file)?
+        .map(|source| source.load())
+        .transpose();
+    secrets.map_err(|error| Failure::Usage(error.to_string()))
+}
+
+fn secret_source(secret_file: Option<PathBuf>) -> Result<Option<SecretSource>, Failure> {
+    SecretSource::choose(secret_file, &Environment::new(std::env::vars_os())).map_err(Failure::Usage)
 }
 
 /// For a command that reads the vector database after its change. A user that may only write then fails before it.

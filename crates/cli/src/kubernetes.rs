@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_client::{Client, Credentials, TlsFiles};
+use quorate_client::{Client, TlsFiles};
 use quorate_config::value::millis;
 use quorate_kubernetes::{
     Error, RebuildProgress, RebuildRequest, is_supported_size, preflight, prepare, reconcile,
@@ -247,8 +247,9 @@ impl From<RebuildFlags> for RebuildRequest {
 
 impl quorate_kubernetes::ClientSettings for ConnectionFlags {
     fn client(&self, seeds: Vec<String>) -> Result<Client, Error> {
-        let credentials = match self.operator_password()? {
-            Some(password) => Some(Credentials::new(BuiltInLogin::Operator.name(), password)),
+        let built_in = self.built_in_credentials(BuiltInLogin::Operator);
+        let credentials = match built_in.map_err(to_kubernetes_error)? {
+            Some(credentials) => Some(credentials),
             None => self
                 .credentials(BuiltInLogin::Operator)
                 .map_err(to_kubernetes_error)?,

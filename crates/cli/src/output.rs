@@ -5,6 +5,7 @@
 
 pub(crate) mod enum_name;
 pub(crate) mod json_view;
+mod stdout;
 pub(crate) mod table;
 pub(crate) mod time;
 
@@ -16,6 +17,7 @@ pub(crate) use quorate_types::text;
 use serde::Serialize;
 
 use crate::exit::Failure;
+pub(crate) use stdout::{make_stdout_private, stdout_file};
 use table::{Column, Table};
 
 /// A long table is printed in chunks of this many rows.

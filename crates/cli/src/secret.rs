@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_tls::{BuiltInLogin, Secret};
 
-use crate::connect::built_in_password;
+use crate::connect::load_secrets;
 use crate::exit::Failure;
-use crate::output::write;
+use crate::output::{make_stdout_private, write};
 
 const CREATE_HELP: &str = "\
 Only its owner can read the file, and an existing file is never replaced. Give every replica a copy.
@@ -29,7 +29,7 @@ const PASSWORD_HELP: &str = "\
 Of several secrets, the first is used.
 
 Example:
-  (umask 077; quorate secret password worker --secret-file quorate.secret > worker.password)
+  quorate secret password worker --secret-file quorate.secret > worker.password
   export QUORATE_USER=quorate-worker QUORATE_PASSWORD_FILE=worker.password";
 
 #[derive(Debug, Args)]
@@ -76,11 +76,11 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Create { file } => create(&file),
         Command::Login(arguments) => {
             let (name, password) = name_and_password(arguments)?;
-            write(&format!("{name}:{password}\n"))
+            write_privately(&format!("{name}:{password}\n"))
         }
         Command::Password(arguments) => {
             let (_, password) = name_and_password(arguments)?;
-            write(&format!("{password}\n"))
+            write_privately(&format!("{password}\n"))
         }
     }
 }
@@ -90,17 +90,17 @@ fn name_and_password(arguments: LoginArguments) -> Result<(&'static str, String)
         Login::Worker => BuiltInLogin::Worker,
         Login::Operator => BuiltInLogin::Operator,
     };
-    let password = built_in_password(arguments.secret_file, login)?.ok_or_else(|| {
+    let secrets = load_secrets(arguments.secret_file)?.ok_or_else(|| {
         Failure::Usage("a login derives from the cluster's secret; give it with --secret-file, QUORATE_SECRET_FILE or QUORATE_SECRET".to_owned())
     })?;
-    Ok((login.name(), password))
+    Ok((login.name(), secrets.first().password(login.name())))
 }
 
 fn create(path: &Path) -> Result<(), Failure> {
     let secret = Secret::generate_text().map_err(|error| Failure::Failed(error.to_string()))?;
     let line = format!("{secret}\n");
     if path == Path::new("-") {
-        return write(&line);
+        return write_privately(&line);
     }
     write_new_file(path, &line).map_err(|error| {
         let path = path.display();
@@ -111,6 +111,11 @@ fn create(path: &Path) -> Result<(), Failure> {
             _ => format!("cannot write {path}: {error}"),
         })
     })
+}
+
+fn write_privately(text: &str) -> Result<(), Failure> {
+    make_stdout_private();
+    write(text)
 }
 
 fn write_new_file(path: &Path, text: &str) -> io::Result<()> {

@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod example;
 mod json;
+mod secrets;
 mod table;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::future::join_all;
 use quorate_client::{Client, Error, v1};
 use quorate_server::cluster_status::{ClusterStatus, MemberStatus};
+use quorate_tls::Secret;
 use quorate_types::NodeId;
 
 use crate::connect::{ConnectionFlags, wait_for_any_replica};
@@ -40,8 +42,12 @@ pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     client.close().await;
     let (cluster, priorities) = collected?;
     let output = status.connection.output();
+    // With `--user`, the command works although its secret is unreadable.
+    let own_secrets = status.connection.secrets().unwrap_or_default();
+    let own_ids = own_secrets.map(|secrets| Vec::from_iter(secrets.iter().map(Secret::id)));
+    let secrets = secrets::describe(&cluster, own_ids.as_deref());
     output.print(&json::ClusterView::of(&cluster, &priorities), || {
-        table::show(&cluster, &priorities, unix_ms())
+        table::show(&cluster, &priorities, secrets.as_deref(), unix_ms())
     })?;
     match cluster.leader_with_majority() {
         Some(_) => Ok(()),

@@ -125,7 +125,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("auth-open-member-list", "BOOL", Some("false"),
         "List the members through the etcd API without a login. Patroni needs this if it uses a password"),
     setting("auth-token-ttl", "SECONDS", Some("300"),
-        "How long a login token stays valid after its issue or its last use: seconds, or a duration such \
+        "How long a stored user's token stays valid after its issue or its last use: seconds, or a duration such \
          as `1h`"),
     setting("profile", "PROFILE", Some("zone"),
         "Election timeouts for an unresponsive leader: `lan` (one rack), `zone` (zones of one region) \

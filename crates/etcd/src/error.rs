@@ -207,6 +207,12 @@ pub(crate) fn built_in_name() -> Status {
     Status::invalid_argument("etcdserver: this user name is that of a built-in login; choose another")
 }
 
+pub(crate) fn other_secret() -> Status {
+    Status::unavailable(
+        "etcdserver: this replica has no leader, and another secret than that of the password",
+    )
+}
+
 pub(crate) fn no_login_would_remain() -> Status {
     Status::failed_precondition(
         "etcdserver: no client could log in without authentication; first restart every replica with --secret-file, \

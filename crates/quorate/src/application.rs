@@ -1,6 +1,6 @@
 //! Starts what the embedding program has added to a replica: views, leader tasks, services and commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ pub(crate) struct Application {
     pub(crate) tasks: Vec<(&'static str, Task)>,
     /// By their gRPC names.
     pub(crate) services: BTreeMap<&'static str, UserService>,
+    /// Those of the services that need no login.
+    pub(crate) public_services: BTreeSet<&'static str>,
     pub(crate) commands: BTreeMap<&'static str, command::leader::Handler>,
     pub(crate) key_retention: Option<Duration>,
     pub(crate) descriptors: Vec<&'static [u8]>,
@@ -65,6 +67,8 @@ impl Application {
         let commands = (!self.commands.is_empty()).then_some(command::wire::SERVICE);
         let hooks = ProgramHooks {
             services: self.services.keys().copied().chain(commands).collect(),
+            // The gate admits a command only from the processes of the replicas.
+            public_services: self.public_services.iter().copied().chain(commands).collect(),
             descriptors: self.descriptors.clone(),
             liveness_failure: Box::new(move || probed.liveness_failure()),
             metrics: Box::new(move |image| metrics::text(&measured, image)),
@@ -127,7 +131,10 @@ impl Application {
         let request_bytes_max = self.request_bytes_max.unwrap_or(usize::MAX);
         let gate = Gate::new(context.clone(), authorizer, program.clone(), request_bytes_max);
         for (name, service) in self.services {
-            routes = gate.add_service(routes, name, service);
+            routes = match self.public_services.contains(name) {
+                true => gate.clone().public().add_service(routes, name, service),
+                false => gate.add_service(routes, name, service),
+            };
         }
         if !self.commands.is_empty() {
             let retention = self.key_retention.unwrap_or(results::RETENTION_DEFAULT);

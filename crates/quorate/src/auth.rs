@@ -52,8 +52,8 @@ impl Logins for PortLogins {
         needs_leader: bool,
     ) -> BoxFuture<'a, Result<bool, Status>> {
         Box::pin(async move {
-            let (login, is_valid) = self.tokens.built_in_login(metadata).unzip();
-            if self.is_closed && is_valid != Some(true) {
+            let login = self.tokens.built_in_login(metadata);
+            if self.is_closed && login.is_none() {
                 let deadline = call_deadline(metadata);
                 let certified = certificate.and_then(|name| self.tokens.certificate_login(metadata, name));
                 let metadata = certified.as_ref().unwrap_or(metadata);
@@ -80,16 +80,6 @@ pub(crate) struct EtcdAuthorizer {
     pub(crate) tokens: TokenChecker,
     pub(crate) is_login_required: bool,
     pub(crate) are_permissions_required: bool,
-}
-
-impl EtcdAuthorizer {
-    /// A closed replica still serves the program's own services without a login.
-    pub(crate) fn for_program(&self) -> Self {
-        Self {
-            tokens: self.tokens.clone().closed(false),
-            ..*self
-        }
-    }
 }
 
 impl Authorizer for EtcdAuthorizer {

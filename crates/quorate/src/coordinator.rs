@@ -409,8 +409,9 @@ impl Builder {
         self
     }
 
-    /// Reads the cluster's secret from this file at the start. A replica that listens beyond loopback needs it: replicas
-    /// authenticate each other with it, unless they have [`Self::tls`], and the built-in logins derive from it.
+    /// Reads the cluster's secret from this file, and follows its changes. A replica that listens beyond loopback needs it:
+    /// replicas authenticate each other with it, unless they have [`Self::tls`], and the built-in logins derive from it.
+    /// With a secret, clients need a login unless [`Self::open_client_port`] is set.
     ///
     /// A secret has at least 32 characters, and `quorate secret create` makes one. Of several secrets, separated by
     /// white space, the first signs and all are accepted.

@@ -206,8 +206,8 @@ impl Builder {
         self
     }
 
-    /// Serves a server that tonic has generated on the client port, with that port's TLS. While authentication
-    /// is on, a call needs the login of any user.
+    /// Serves a server that tonic has generated on the client port, with that port's TLS. In a closed cluster,
+    /// and while authentication is on, a call needs a login. Any login is admitted, including the built-in worker's.
     ///
     /// Followers redirect to the leader. There the handlers run on the runtime that calls [`Self::start`], and
     /// get their [`Call`](crate::Call) from the request. Handlers and streams are dropped when the term ends.
@@ -238,5 +238,24 @@ impl Builder {
             .services
             .insert(S::NAME, UserService::new(service));
         self
+    }
+
+    /// Like [`Self::leader_service`], but **anyone who reaches the client port can call it,** without a login.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::leader_service`] does.
+    pub fn public_leader_service<S>(mut self, service: S) -> Self
+    where
+        S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>
+            + NamedService
+            + Clone
+            + Send
+            + Sync
+            + 'static,
+        S::Future: Send + 'static,
+    {
+        self.0.application.public_services.insert(S::NAME);
+        self.leader_service(service)
     }
 }

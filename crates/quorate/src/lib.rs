@@ -159,6 +159,7 @@ mod lockout;
 mod program;
 mod queue;
 mod quiet_log;
+mod secrets;
 mod service;
 mod startup;
 mod store;

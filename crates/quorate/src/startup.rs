@@ -27,6 +27,7 @@ use crate::etcd_peers::{self, EtcdPeerCheck};
 use crate::leader_guard::LeaderContext;
 use crate::listen::{self, ListenAddresses, OpenPorts};
 use crate::lockout::{self, Risks};
+use crate::secrets::AcceptedSecrets;
 use crate::store::handle::KeyStore;
 use crate::store::quiet_tables::QuietTables;
 use crate::tls::{LoadedTls, TlsSettings};
@@ -177,14 +178,18 @@ impl StartOptions {
     }
 
     /// Whether callers need a login even while authentication is off. This covers all addresses for clients and
-    /// operators, because a sidecar or a local load balancer makes any caller look local. A plaintext address on
-    /// loopback does not close a port that needs certificates at all other addresses.
+    /// operators, because a sidecar or a local load balancer makes any caller look local.
     fn is_closed(&self, own_config: &MemberConfig) -> bool {
+        !self.is_client_port_open && (self.secret.is_some() || self.admits_strangers(own_config))
+    }
+
+    /// Whether a host on the network can connect without a certificate.
+    fn admits_strangers(&self, own_config: &MemberConfig) -> bool {
         let is_on_network = self.listen.is_client_port_on_network(own_config)
             || self.listen.is_operator_port_on_network(own_config);
         let all_need_certificates =
             self.tls.requires_client_certificates() && !self.listen.is_plaintext_on_network(own_config);
-        is_on_network && !all_need_certificates && !self.is_client_port_open
+        is_on_network && !all_need_certificates
     }
 
     /// The embedding program's tasks and handlers run on `program`.
@@ -228,7 +233,7 @@ impl StartOptions {
                     directory,
                     peers: others.map(|listed| listed.peer_address.clone()).collect(),
                     network: tls.peer_network(Arc::clone(&self.network)),
-                    network_without_secret: tls.uses_secret().then(|| Arc::clone(&self.network)),
+                    network_without_secret: tls.of_secret().is_some().then(|| Arc::clone(&self.network)),
                     store: Arc::clone(&store),
                 };
                 (store, Some(check))
@@ -295,8 +300,10 @@ impl StartOptions {
         let scheme = tls.scheme();
         let tokens = TokenChecker::new(replica.clone(), Arc::clone(&self.clock), self.token_ttl)
             .client_cert_user(self.client_cert_user)
-            .with_secrets(secrets.as_ref())
             .closed(is_closed);
+        let accepted = secrets.as_ref().map(|secrets| {
+            AcceptedSecrets::new(secrets.clone(), replica.clone(), tokens.clone(), tls.of_secret())
+        });
         if is_closed || secrets.is_some() {
             let tokens = tokens.clone();
             environment.logins = Some(Arc::new(PortLogins { tokens, is_closed }));
@@ -339,14 +346,9 @@ impl StartOptions {
                 health,
                 quiet_tables: Arc::new(QuietTables::new()),
             };
-            let (started, routes) = self.application.start(
-                store,
-                reports,
-                Arc::new(authorizer.for_program()),
-                self.clock,
-                &program,
-                routes.into(),
-            );
+            let (started, routes) =
+                self.application
+                    .start(store, reports, authorizer, self.clock, &program, routes.into());
             context = Some(started);
             services.routes = tokens.with_certificate_users(routes);
             services
@@ -382,6 +384,9 @@ impl StartOptions {
         }
         if let Some(check) = etcd_check {
             tasks.spawn(check.run(replica.clone()));
+        }
+        if let (Some(accepted), Some(SecretSource::File(path))) = (accepted, self.secret) {
+            tasks.spawn(accepted.follow(path));
         }
         tls.spawn_reloaders(&mut tasks);
         Ok(RunningReplica {

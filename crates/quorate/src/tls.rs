@@ -121,8 +121,8 @@ impl LoadedTls {
         self.authenticates_peers
     }
 
-    pub(crate) fn uses_secret(&self) -> bool {
-        self.secret.is_some()
+    pub(crate) fn of_secret(&self) -> Option<SecretTls> {
+        self.secret.clone()
     }
 
     /// Call this with the store open, so that only the owner of the data directory writes to it.

@@ -48,6 +48,7 @@ pub use base::leadership::{
 };
 pub use base::profile::{Profile, Timing, UnknownProfile};
 pub use base::proposal_result::ProposalResult;
+pub use base::secrets::SecretsReport;
 pub use base::unavailable::Unavailable;
 pub use consensus::failover::detector::SilenceDetector;
 pub use consensus::failover::transfer::TransferError;

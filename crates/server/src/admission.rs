@@ -29,8 +29,10 @@ pub trait Logins: Send + Sync + 'static {
 #[derive(Clone)]
 pub(crate) struct Admission {
     pub(crate) logins: Arc<dyn Logins>,
-    /// The program decides who may call these.
+    /// Any login may call these, and the program decides what it gets.
     pub(crate) program_services: Arc<[&'static str]>,
+    /// Those of them that need no login.
+    pub(crate) public_services: Arc<[&'static str]>,
 }
 
 impl Admission {
@@ -43,7 +45,7 @@ impl Admission {
     pub(crate) async fn check<B: Send>(&self, request: &mut http::Request<B>) -> Result<(), Status> {
         let uri = request.uri().clone();
         let path = uri.path();
-        if access::is_for_anyone(path) || access::is_of_service(path, &self.program_services) {
+        if access::is_for_anyone(path) || access::is_of_service(path, &self.public_services) {
             return Ok(());
         }
         let metadata = MetadataMap::from_headers(request.headers().clone());
@@ -52,6 +54,7 @@ impl Admission {
             .logins
             .identify(&metadata, certificate, access::is_redirected(path))
             .await?
+            && !access::is_of_service(path, &self.program_services)
         {
             WorkersOnly::Login.check(path)?;
             request.extensions_mut().insert(WorkersOnly::Login);

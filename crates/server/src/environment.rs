@@ -48,6 +48,8 @@ impl Environment {
 pub struct ProgramHooks {
     /// The gRPC names of its services.
     pub services: Vec<&'static str>,
+    /// Those of them that need no login.
+    pub public_services: Vec<&'static str>,
     /// Encoded descriptor sets that have passed [`crate::check_descriptors`].
     pub descriptors: Vec<&'static [u8]>,
     /// Returns why the process needs a restart, if it does. `/livez` then fails.

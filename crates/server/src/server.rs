@@ -132,6 +132,7 @@ impl Server {
         let admission = environment.logins.clone().map(|logins| Admission {
             logins,
             program_services: Arc::clone(&program_services),
+            public_services: program.public_services.as_slice().into(),
         });
         let routes = match &admission {
             Some(admission) => admission.guard(services.routes),

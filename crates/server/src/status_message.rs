@@ -104,6 +104,7 @@ pub fn status(status: &Status) -> v1::StatusResponse {
             .unwrap_or_default(),
         warnings: status.warnings.clone(),
         content_digest: status.content_digest.to_be_bytes().to_vec(),
+        secrets: status.secrets.clone(),
     }
 }
 
@@ -208,6 +209,7 @@ mod tests {
             feature_level: 1,
             digest: u128::from_be_bytes([9; 16]),
             content_digest: u128::from_be_bytes([8; 16]),
+            secrets: vec!["5ec2e701".to_owned()],
             collections: 31,
             partitions: 32,
             sessions: 33,
@@ -264,6 +266,7 @@ mod tests {
         assert_eq!([got.snapshot_index, got.purged_index, got.revision], [0, 11, 21]);
         assert_eq!((got.feature_level, got.state_digest), (1, vec![9; 16]));
         assert_eq!(got.content_digest, [8; 16]);
+        assert_eq!(got.secrets, ["5ec2e701"]);
         assert_eq!(
             [got.collections, got.partitions, got.sessions, got.watchers],
             [31, 32, 33, 34]

@@ -1,13 +1,13 @@
 //! Where a command's output goes. A link is followed, and only a regular file is ever replaced.
 
-use std::fs::{self, File, Metadata, Permissions};
+use std::fs::{self, Metadata};
 use std::io;
-use std::os::fd::AsFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::temporary::io_failure;
 use crate::exit::Failure;
+use crate::output::stdout_file;
 
 pub(super) enum Destination {
     /// `-`, or a link such as `/dev/stdout`.
@@ -48,20 +48,6 @@ impl Destination {
                 .map(Self::File)
                 .map_err(|error| io_failure("follow the link", path, &error))
         }
-    }
-}
-
-fn stdout_file() -> io::Result<File> {
-    io::stdout().as_fd().try_clone_to_owned().map(File::from)
-}
-
-/// A shell creates the file of a redirection by its umask, which usually lets every user read it.
-pub(super) fn make_stdout_private() {
-    if let Ok(file) = stdout_file()
-        && file.metadata().is_ok_and(|found| found.is_file())
-    {
-        // Another user's file, or one on a file system without modes, stays as it is.
-        let _ = file.set_permissions(Permissions::from_mode(0o600));
     }
 }
 

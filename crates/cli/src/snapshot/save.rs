@@ -12,12 +12,13 @@ use quorate_types::{ClusterId, format_error_chain};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::destination::{Destination, make_stdout_private, persist_failure};
+use super::destination::{Destination, persist_failure};
 use super::retention::Retention;
 use super::temporary::{TempFile, io_failure};
 use super::view::{BackupView, format_size};
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
+use crate::output::make_stdout_private;
 use crate::output::print_note;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);

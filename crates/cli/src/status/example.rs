@@ -33,6 +33,7 @@ pub(super) fn replica(node_id: u64, role: Role, applied: u64, digest: u8) -> Mem
         feature_level: 1,
         state_digest: vec![digest; 16],
         content_digest: vec![digest; 16],
+        secrets: Vec::new(),
         collections: 3,
         partitions: 4,
         sessions: 5,

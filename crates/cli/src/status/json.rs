@@ -94,6 +94,8 @@ json_view! {
         /// The fatal error that stopped the replica, or empty.
         fault: String,
         warnings: Vec<String>,
+        /// The ids of the secrets that it accepts. The first signs.
+        secrets: Vec<String>,
     }
 
     struct PeerView from peer: v1::PeerStatus {
@@ -168,7 +170,7 @@ mod tests {
                 r#""content_digest":"0c0c0c0c0c0c0c0c0c0c0c0c0c0c0c0c","collections":3,"partitions":4,"sessions":5,"#,
                 r#""watchers":6,"profile":"zone","heartbeat_ms":50,"election_timeout_ms":500,"flush_p50_us":120,"#,
                 r#""flush_p99_us":1130,"peers":[{{"node_id":1,"linked":true,"round_trip_us":90,"matched_index":57}}],"#,
-                r#""last_leader_change":{change},"fault":"","warnings":[]}},"unreachable":null,"leader_priority":-1}}]}}"#,
+                r#""last_leader_change":{change},"fault":"","warnings":[],"secrets":[]}},"unreachable":null,"leader_priority":-1}}]}}"#,
                 "\n"
             ),
             change = change

@@ -17,7 +17,12 @@ const WIDTH: usize = 80;
 const INDENT: usize = 9;
 
 /// Renders the whole status. `now_ms` is the current Unix time, for the age of the last leader change.
-pub(super) fn show(cluster: &ClusterStatus, priorities: &LeaderPriorities, now_ms: u64) -> String {
+pub(super) fn show(
+    cluster: &ClusterStatus,
+    priorities: &LeaderPriorities,
+    secrets: Option<&str>,
+    now_ms: u64,
+) -> String {
     let mut page = String::new();
     let total = cluster.replicas.len();
     let plural = if total == 1 { "" } else { "s" };
@@ -48,6 +53,9 @@ pub(super) fn show(cluster: &ClusterStatus, priorities: &LeaderPriorities, now_m
         page += &labelled_line("priority", &Vec::from_iter(entries).join(", "));
     }
     page += &labelled_line("digests", &describe_digests(&cluster.digests()));
+    if let Some(secrets) = secrets {
+        page += &labelled_line("secrets", secrets);
+    }
     page.push('\n');
     page += &tables(cluster).unwrap_or_else(|| paragraphs(cluster));
     let problems = problems(cluster);
@@ -223,7 +231,7 @@ mod tests {
     use super::*;
 
     fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
-        super::show(cluster, &[(1, 0), (2, 0)].into(), now_ms)
+        super::show(cluster, &[(1, 0), (2, 0)].into(), None, now_ms)
     }
 
     const NOW_MS: u64 = 1_795_244_634_623;

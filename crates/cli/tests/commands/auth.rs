@@ -156,7 +156,6 @@ async fn a_command_logs_in_with_the_secret_unless_it_has_a_user() {
     std::fs::write(&file, SECRET).unwrap();
     let secret = ["--secret-file", file.path().to_str().unwrap()];
     let cluster = TestCluster::with_flags(1, &secret).await;
-    enable_auth(&cluster.local.seeds()[0]).await;
     let put = |flags: &[&'static str]| [&words("pool put p k text --weight 1"), flags].concat();
     assert!(cluster.fails(&put(&[])).contains("needs a login"));
     cluster.succeeds(&[&put(&[])[..], &secret].concat());
@@ -179,6 +178,39 @@ async fn a_command_logs_in_with_the_secret_unless_it_has_a_user() {
     let password = run_quorate(&[&words("secret password worker")[..], &secret].concat()).out;
     assert_eq!(format!("quorate-worker:{password}"), worker);
     run_quorate(&words("secret login worker")).assert_failed(2, &[]);
+    let status = cluster.succeeds(&[&["status"][..], &secret].concat());
+    assert!(status.contains("\nsecrets  all replicas: only "), "{status}");
+}
+
+#[test]
+fn a_secret_or_password_that_is_redirected_into_a_file_is_private() {
+    use std::os::unix::fs::PermissionsExt;
+
+    for line in [
+        "secret create -",
+        "secret password worker",
+        "secret login operator",
+    ] {
+        let file = tempfile::tempfile().unwrap();
+        file.set_permissions(PermissionsExt::from_mode(0o644)).unwrap();
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command
+            .args(words(line))
+            .env_clear()
+            .env("QUORATE_SECRET", SECRET);
+        assert!(
+            command
+                .stdout(file.try_clone().unwrap())
+                .status()
+                .unwrap()
+                .success()
+        );
+        assert_eq!(
+            file.metadata().unwrap().permissions().mode() & 0o777,
+            0o600,
+            "{line}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,11 +2,17 @@
 //!
 //! A token is signed with a key from the secret whose password was given, and so is each renewal of it. Removing a
 //! secret therefore revokes all that it has admitted, and the signing key in a backup cannot make such a token.
+//!
+//! A token lasts as long as its secret, like the password, because etcd's clients do not renew the token of a stream.
+//! It still has its time of issue, by which a replica of 0.10.0 lets it expire.
 
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
 use quorate_tls::{BuiltInLogin, Secret, Secrets};
 use ring::hmac;
 
-use super::token::{self, Token};
+use super::token;
 
 const KEY_LABEL: &str = "tokens of built-in logins";
 /// Precedes the user name in a token. It is not UTF-8, so no stored user shares the login's cached write results.
@@ -14,7 +20,7 @@ const MARKER: [u8; 1] = [0xff];
 
 /// The keys of each secret.
 #[derive(Default)]
-pub(super) struct BuiltInKeys(Vec<SecretKeys>);
+pub(super) struct BuiltInKeys(ArcSwap<Vec<Arc<SecretKeys>>>);
 
 struct SecretKeys {
     key: hmac::Key,
@@ -23,52 +29,59 @@ struct SecretKeys {
 }
 
 /// A login, and the secret with which its caller has proved it.
-#[derive(Clone, Copy)]
-pub(super) struct Proof<'a> {
+pub(super) struct Proof {
     pub(super) login: BuiltInLogin,
-    key: &'a hmac::Key,
+    secret: Arc<SecretKeys>,
+}
+
+impl SecretKeys {
+    fn new(secret: &Secret) -> Self {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.key(KEY_LABEL));
+        let mac = |login: BuiltInLogin| (login, hmac::sign(&key, secret.password(login.name()).as_bytes()));
+        Self {
+            passwords: BuiltInLogin::ALL.map(mac),
+            key,
+        }
+    }
 }
 
 impl BuiltInKeys {
-    pub(super) fn new(secrets: &Secrets) -> Self {
-        let keys_of = |secret: &Secret| {
-            let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.key(KEY_LABEL));
-            let mac =
-                |login: BuiltInLogin| (login, hmac::sign(&key, secret.password(login.name()).as_bytes()));
-            SecretKeys {
-                passwords: BuiltInLogin::ALL.map(mac),
-                key,
-            }
-        };
-        Self(secrets.iter().map(keys_of).collect())
+    pub(super) fn replace(&self, secrets: &Secrets) {
+        let keys = secrets.iter().map(SecretKeys::new).map(Arc::new);
+        self.0.store(Arc::new(keys.collect()));
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.load().is_empty()
     }
 
-    pub(super) fn verify_password(&self, name: &str, password: &str) -> Option<Proof<'_>> {
-        self.0.iter().find_map(|SecretKeys { key, passwords }| {
+    /// Ignores white space around the password, such as the line end of the command that has printed it.
+    pub(super) fn verify_password(&self, name: &str, password: &str) -> Option<Proof> {
+        self.find(|SecretKeys { key, passwords }| {
             let (login, mac) = passwords.iter().find(|(login, _)| login.name() == name)?;
-            hmac::verify(key, password.as_bytes(), mac.as_ref()).ok()?;
-            Some(Proof { login: *login, key })
+            hmac::verify(key, password.trim().as_bytes(), mac.as_ref()).ok()?;
+            Some(*login)
         })
     }
 
-    /// The token may have expired.
-    pub(super) fn verify_token(&self, token: &str) -> Option<(Proof<'_>, Token)> {
-        self.0.iter().find_map(|SecretKeys { key, .. }| {
-            let token = token::verify_with(key, &MARKER, token)?;
-            let login = BuiltInLogin::named(&token.caller.user)?;
-            Some((Proof { login, key }, token))
+    pub(super) fn verify_token(&self, token: &str) -> Option<Proof> {
+        self.find(|secret| BuiltInLogin::named(&token::verify_with(&secret.key, &MARKER, token)?.caller.user))
+    }
+
+    fn find(&self, proved_login: impl Fn(&SecretKeys) -> Option<BuiltInLogin>) -> Option<Proof> {
+        self.0.load().iter().find_map(|secret| {
+            Some(Proof {
+                login: proved_login(secret)?,
+                secret: Arc::clone(secret),
+            })
         })
     }
 }
 
-impl Proof<'_> {
+impl Proof {
     pub(super) fn issue_token(self, now_ms: u64) -> String {
         token::sign(
-            self.key,
+            &self.secret.key,
             &[&MARKER, self.login.name().as_bytes()].concat(),
             0,
             now_ms,
@@ -87,7 +100,9 @@ mod tests {
     const OPERATOR: &str = "quorate-operator";
 
     fn keys(list: &str) -> BuiltInKeys {
-        BuiltInKeys::new(&Secrets::parse(list, "").unwrap())
+        let keys = BuiltInKeys::default();
+        keys.replace(&Secrets::parse(list, "").unwrap());
+        keys
     }
 
     fn password(secret: &str, name: &str) -> String {
@@ -100,7 +115,10 @@ mod tests {
         let login = |name, password: &str| keys.verify_password(name, password).map(|proof| proof.login);
         for secret in [OLD, NEW] {
             for want in BuiltInLogin::ALL {
-                assert_eq!(login(want.name(), &password(secret, want.name())), Some(want));
+                for end in ["", "\n", "\r\n", " "] {
+                    let typed = password(secret, want.name()) + end;
+                    assert_eq!(login(want.name(), &typed), Some(want));
+                }
             }
             for wrong in ["", secret, &password(secret, "quorate-worker")] {
                 assert_eq!(login(OPERATOR, wrong), None);
@@ -115,7 +133,7 @@ mod tests {
         for (secret, survives) in [(OLD, false), (NEW, true)] {
             let proof = both.verify_password(OPERATOR, &password(secret, OPERATOR));
             let token = proof.unwrap().issue_token(1);
-            let renewed = both.verify_token(&token).unwrap().0.issue_token(2);
+            let renewed = both.verify_token(&token).unwrap().issue_token(2);
             assert_eq!(new.verify_token(&token).is_some(), survives);
             assert_eq!(new.verify_token(&renewed).is_some(), survives);
         }
@@ -129,11 +147,8 @@ mod tests {
             revision: 0,
         };
         let of_stored_user = token::issue(&stored, &caller, 1);
-        let forger = Proof {
-            login: BuiltInLogin::Operator,
-            key: &hmac::Key::new(hmac::HMAC_SHA256, &stored.0),
-        };
-        let forged = forger.issue_token(1);
+        let user = [&MARKER, OPERATOR.as_bytes()].concat();
+        let forged = token::sign(&hmac::Key::new(hmac::HMAC_SHA256, &stored.0), &user, 0, 1);
         assert!(keys.verify_token(&of_stored_user).is_none() && keys.verify_token(&forged).is_none());
         assert_eq!(token::verify(&stored, &forged), None);
         assert_ne!(token::claimed_user(&forged), token::claimed_user(&of_stored_user));

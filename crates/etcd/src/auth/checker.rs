@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_host::request::{Fact, note};
 use quorate_host::{BoxFuture, CertificateName, Clock};
 use quorate_kv::{KV_ROOT, KvAuthError, KvOp, KvPut, KvRange, KvRequirement, KvTxn};
 use quorate_machine::StateImage;
@@ -16,7 +15,6 @@ use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tower::util::MapRequestLayer;
 
-use super::built_in::BuiltInKeys;
 use super::credentials::Credentials;
 use super::freshness::{BARRIER_VALID_FOR, has_root};
 use super::guard::AuthGuard;
@@ -59,11 +57,10 @@ impl TokenChecker {
         }
     }
 
-    /// Accepts the built-in logins of these secrets.
-    #[must_use]
-    pub fn with_secrets(mut self, secrets: Option<&Secrets>) -> Self {
-        self.guard.built_in_keys = Arc::new(secrets.map(BuiltInKeys::new).unwrap_or_default());
-        self
+    /// Accepts the built-in logins of these secrets from now on, and ends the streams of any other.
+    pub fn set_secrets(&self, secrets: &Secrets) {
+        self.guard.built_in_keys.replace(secrets);
+        self.replica.announce_auth_change();
     }
 
     /// If true, callers need a login even while authentication is off. The default is false.
@@ -83,7 +80,7 @@ impl TokenChecker {
     /// Whether a call needs no check against a recent state: it has a built-in login, or the port is open and the
     /// cluster has no user root, without whom authentication is off. Such a call thus needs no leader.
     pub fn is_exempt(&self, metadata: &MetadataMap, deadline: Instant) -> BoxFuture<'_, bool> {
-        let is_built_in = self.guard.live_built_in(&Credentials::of(metadata)).is_some();
+        let is_built_in = self.guard.built_in(&Credentials::of(metadata)).is_some();
         Box::pin(async move { is_built_in || !self.guard.is_closed && self.lacks_root(deadline).await })
     }
 
@@ -96,12 +93,17 @@ impl TokenChecker {
         recent.is_ok_and(|recent| !has_root(&recent.image))
     }
 
-    /// The built-in login of the caller's token, and whether that token is still valid.
+    /// The built-in login of the caller's token.
     #[must_use]
-    pub fn built_in_login(&self, metadata: &MetadataMap) -> Option<(BuiltInLogin, bool)> {
-        let (proof, token) = self.guard.built_in(&Credentials::of(metadata))?;
-        note(Fact::User(proof.login.name()));
-        Some((proof.login, self.guard.is_live(&token)))
+    pub fn built_in_login(&self, metadata: &MetadataMap) -> Option<BuiltInLogin> {
+        Some(self.guard.built_in(&Credentials::of(metadata))?.login)
+    }
+
+    /// Whether the caller has sent a token, valid or not. The one that stands for its certificate does not count.
+    #[must_use]
+    pub fn has_sent_token(&self, metadata: &MetadataMap) -> bool {
+        let credentials = Credentials::of(metadata);
+        credentials.token.is_some() && self.guard.certificate_user(&credentials).is_none()
     }
 
     /// Like [`Self::require_login`], but never waits for a leader.
@@ -270,25 +272,23 @@ impl TokenChecker {
         checked.map_err(|denied| self.prompt_for_login(credentials, denied))
     }
 
-    /// The caller's user name and roles in `image`, or `None` if no login is needed.
+    /// The caller's user name and roles in `image`, or `None` if it has no valid login and needs none.
     pub fn user(
         &self,
         image: &StateImage,
         metadata: &MetadataMap,
     ) -> Result<Option<(String, Vec<String>)>, Denied> {
         let credentials = Credentials::of(metadata);
+        if let Some(proof) = self.guard.built_in(&credentials) {
+            let root = (proof.login == BuiltInLogin::Operator).then(|| KV_ROOT.to_owned());
+            return Ok(Some((proof.login.name().to_owned(), Vec::from_iter(root))));
+        }
         let caller = self
             .guard
             .authorize(image, &credentials, &KvRequirement::Authenticated)?;
-        Ok(caller.map(|caller| match self.guard.built_in(&credentials) {
-            Some((proof, _)) => {
-                let root = (proof.login == BuiltInLogin::Operator).then(|| KV_ROOT.to_owned());
-                (proof.login.name().to_owned(), Vec::from_iter(root))
-            }
-            None => {
-                let roles = image.kv_auth().user(&caller.user).map(|user| user.roles.clone());
-                (caller.user, roles.unwrap_or_default())
-            }
+        Ok(caller.map(|caller| {
+            let roles = image.kv_auth().user(&caller.user).map(|user| user.roles.clone());
+            (caller.user, roles.unwrap_or_default())
         }))
     }
 

@@ -19,7 +19,7 @@ use quorate_replica::Unavailable;
 use quorate_tls::BuiltInLogin;
 use tokio::time::Instant;
 use tonic::Status;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::built_in::{BuiltInKeys, Proof};
 use super::certificate::CertificateTokens;
@@ -92,7 +92,7 @@ impl AuthGuard {
     pub(super) async fn issue_built_in_token<R: ReplicaApi>(
         &self,
         replica: &R,
-        proof: Proof<'_>,
+        proof: Proof,
         deadline: Instant,
     ) -> String {
         if replica.leadership().borrow().leader.is_some() {
@@ -119,7 +119,7 @@ impl AuthGuard {
         );
         let caller = caller.await?;
         // Also while no login is needed, so that the token stays fresh for a replica whose port is closed.
-        if let Some(proof) = self.live_built_in(credentials) {
+        if let Some(proof) = self.built_in(credentials) {
             let token = self.issue_built_in_token(replica, proof, deadline).await;
             return Ok(Some((token, self.usage.ttl)));
         }
@@ -139,15 +139,8 @@ impl AuthGuard {
         self.certificates.caller(credentials.token.as_deref()?)
     }
 
-    /// The token of a built-in login, which may have expired.
-    pub(super) fn built_in(&self, credentials: &Credentials) -> Option<(Proof<'_>, Token)> {
-        self.built_in_keys.verify_token(credentials.token.as_deref()?)
-    }
-
-    pub(super) fn live_built_in(&self, credentials: &Credentials) -> Option<Proof<'_>> {
-        let (proof, _) = self
-            .built_in(credentials)
-            .filter(|(_, token)| self.was_admitted(credentials) || self.is_live(token))?;
+    pub(super) fn built_in(&self, credentials: &Credentials) -> Option<Proof> {
+        let proof = self.built_in_keys.verify_token(credentials.token.as_deref()?)?;
         note(Fact::User(proof.login.name()));
         Some(proof)
     }
@@ -178,9 +171,18 @@ impl AuthGuard {
     /// the caller's rights, but neither the age of its token nor a new password counts.
     pub(crate) fn admitted(&self, metadata: &MetadataMap) -> MetadataMap {
         let mut metadata = metadata.clone();
-        let secret = self.admission_secret.to_string().parse();
-        metadata.insert(ADMITTED_HEADER, secret.expect("digits are a valid header value"));
+        metadata.insert(ADMITTED_HEADER, self.admission_mark());
         metadata
+    }
+
+    /// Like [`Self::admitted`], for the later requests of a stream.
+    pub(crate) fn admit(&self, credentials: &mut Credentials) {
+        credentials.admitted = Some(self.admission_mark());
+    }
+
+    fn admission_mark(&self) -> AsciiMetadataValue {
+        let secret = self.admission_secret.to_string().parse();
+        secret.expect("digits are a valid header value")
     }
 
     fn was_admitted(&self, credentials: &Credentials) -> bool {
@@ -188,7 +190,7 @@ impl AuthGuard {
         header.and_then(|header| header.to_str().ok()?.parse::<u128>().ok()) == Some(self.admission_secret)
     }
 
-    pub(super) fn is_live(&self, token: &Token) -> bool {
+    fn is_live(&self, token: &Token) -> bool {
         self.usage
             .check_and_refresh(token, self.clock.check_ms(), Instant::now())
     }
@@ -228,7 +230,7 @@ impl AuthGuard {
         if !self.needs_login(image) {
             return Ok(None);
         }
-        if let Some(proof) = self.live_built_in(credentials) {
+        if let Some(proof) = self.built_in(credentials) {
             return self.authorize_built_in(proof.login, need).map(Some);
         }
         if !image.kv_auth().is_on() {
@@ -258,9 +260,7 @@ impl AuthGuard {
         deadline: Instant,
     ) -> Result<Option<KvCaller>, Denied> {
         let result = self.authorize(image, credentials, need);
-        let is_signed =
-            || credentials.verified_token(image).is_some() || self.built_in(credentials).is_some();
-        if result != Err(Denied::InvalidToken) || !is_signed() {
+        if result != Err(Denied::InvalidToken) || credentials.verified_token(image).is_none() {
             return result;
         }
         Box::pin(self.clock.synchronize(replica, deadline)).await;
@@ -364,9 +364,6 @@ impl AuthGuard {
         let image = image.map_err(Denied::Unavailable)?;
         // `authorize` comes first, because it extends the life of a token that has not expired.
         let is_permitted = self.authorize(&image, credentials, &need).is_ok()
-            || self
-                .built_in(credentials)
-                .is_some_and(|(proof, _)| self.authorize_built_in(proof.login, &need).is_ok())
             || credentials.verified_token(&image).is_some_and(|token| {
                 note(Fact::User(&token.caller.user));
                 image.kv_permits(Some(&token.caller), &need).is_ok()

@@ -27,6 +27,7 @@ mod token;
 
 use std::net::{IpAddr, SocketAddr};
 
+use futures_util::TryFutureExt;
 use quorate_api::etcdserverpb::auth_server;
 use quorate_api::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse, AuthRoleAddRequest,
@@ -241,9 +242,18 @@ impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
             let header = Some(self.header(&self.replica.local_image()?));
             return Ok(Response::new(AuthenticateResponse { header, token }));
         }
+        // A replica with another secret never finds a leader. It says so, and its error lets the client try elsewhere.
+        let is_built_in = BuiltInLogin::named(&name).is_some() && !self.guard.built_in_keys.is_empty();
+        let mut leader_lost = self.replica.leader_lost();
         let image = match is_rescue {
             true => self.replica.local_image()?,
-            false => self.current_image(deadline).await?,
+            false => tokio::select! {
+                biased;
+                Ok(()) = leader_lost.wait_for(|is_lost| *is_lost).map_ok(drop), if is_built_in => {
+                    return Err(error::other_secret());
+                }
+                image = self.current_image(deadline) => image?,
+            },
         };
         let auth = image.kv_auth();
         if !auth.is_on() {

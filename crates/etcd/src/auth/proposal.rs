@@ -38,7 +38,7 @@ impl AuthGuard {
             return Box::pin(self.propose_proxied(replica, credentials, command, deadline)).await;
         }
         // The operator's rights do not depend on the state, so this saves the `StateImage` too.
-        if let Some(proof) = self.live_built_in(credentials)
+        if let Some(proof) = self.built_in(credentials)
             && let Ok(root) = self.authorize_built_in(proof.login, &KvRequirement::Root)
         {
             return replica_api::propose(replica, Command::AsUser(root, Box::new(command)), deadline).await;

@@ -1,4 +1,4 @@
-//! Decides whether a stream may stay open after a change of users or roles, or after `auth enable`.
+//! Decides whether a stream may stay open after a change of users, roles or secrets, or after `auth enable`.
 //!
 //! Each such change wakes every stream once, and nothing runs in between. A stream whose caller has lost a right that
 //! it needs ends with `UNAVAILABLE`. Its client then opens it again, and is either denied, or logs in and continues.
@@ -17,7 +17,7 @@ impl AuthGuard {
         image: &'a StateImage,
         credentials: &Credentials,
     ) -> impl Fn(&KvRequirement<'_>) -> bool + use<'a> {
-        let built_in = self.built_in(credentials).map(|(proof, _)| proof.login);
+        let built_in = self.built_in(credentials).map(|proof| proof.login);
         let caller = self
             .certificate_user(credentials)
             .or_else(|| credentials.signed_user(image));
@@ -32,14 +32,11 @@ impl AuthGuard {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use quorate_kv::{KvAuthChange, KvCaller, KvSigningKey};
     use quorate_tls::{BuiltInLogin, Secrets};
     use tonic::metadata::MetadataMap;
 
     use super::*;
-    use crate::auth::built_in::BuiltInKeys;
     use crate::auth::testing::{as_root, enable_auth, request_as};
     use crate::auth::token;
     use crate::testing::TestReplica;
@@ -48,12 +45,13 @@ mod tests {
     fn at_a_closed_port_only_the_built_in_logins_outlast_auth_disable() {
         let secrets = Secrets::parse("0123456789abcdef0123456789abcdef", "").unwrap();
         let mut guard = AuthGuard::new();
-        (guard.built_in_keys, guard.is_closed) = (Arc::new(BuiltInKeys::new(&secrets)), true);
+        guard.built_in_keys.replace(&secrets);
+        guard.is_closed = true;
         let [first, second] = BuiltInLogin::ALL.map(|login| {
             let password = secrets.first().password(login.name());
             let proof = guard.built_in_keys.verify_password(login.name(), &password);
             Credentials {
-                token: Some(proof.unwrap().issue_token(0).into()), // It has expired.
+                token: Some(proof.unwrap().issue_token(0).into()),
                 ..Credentials::default()
             }
         });

@@ -18,7 +18,7 @@ use futures_util::{Stream, StreamExt};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use quorate_host::request::{Fact, note};
-use quorate_kv::KvRequirement;
+use quorate_kv::{KvAuthError, KvRequirement};
 use quorate_machine::StateImage;
 use quorate_types::Revision;
 use tokio::sync::watch;
@@ -41,7 +41,7 @@ use crate::deadline::REQUEST_TIMEOUT_MAX;
 use crate::error;
 use crate::gate::CutOffGate;
 use crate::limits::{WATCH_WITHOUT_LOGIN_MAX, WATCHES_PER_STREAM_MAX};
-use crate::rejection::WatchRejection;
+use crate::rejection::{Denied, WatchRejection};
 use crate::replica_api::ReplicaApi;
 use crate::require_leader;
 use crate::standby::Contender;
@@ -191,6 +191,10 @@ where
                         () = self.context.shutdown.cancelled() => return Err(error::stopped()),
                     };
                     self.has_unconfirmed_watch |= !checked.is_confirmed;
+                    if checked.has_valid_login {
+                        // etcd's clients never replace the token of a stream, so its age must not count from now on.
+                        self.context.guard.admit(&mut self.context.credentials);
+                    }
                     self.create(&create, checked.permitted)?;
                 }
                 Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id)?,
@@ -482,6 +486,7 @@ struct AuthCheck {
     permitted: Result<(), WatchRejection>,
     /// Whether a leader confirmed that the state used for the check is current.
     is_confirmed: bool,
+    has_valid_login: bool,
 }
 
 impl<R: ReplicaApi> Caller<R> {
@@ -514,6 +519,10 @@ impl<R: ReplicaApi> Caller<R> {
             .check_or_recheck(&replica, recent.image, &credentials, &need, deadline)
             .await;
         Ok(AuthCheck {
+            has_valid_login: matches!(
+                admitted,
+                Ok((_, Some(_))) | Err(Denied::NotPermitted(KvAuthError::PermissionDenied))
+            ),
             permitted: admitted.map(drop).map_err(WatchRejection::Denied),
             is_confirmed: recent.is_confirmed,
         })

@@ -8,7 +8,8 @@ use tonic::{Request, Status};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The etcd user of its token or certificate, or the name of its built-in login; `None` while authentication is off.
+    /// The etcd user of its token or certificate, or the name of its built-in login; `None` if the client
+    /// has not logged in, which only an open port or a [public service](crate::Builder::public_leader_service) allows.
     /// Of the built-in logins, `quorate-operator` has the role `root`, and `quorate-worker` has none.
     pub user: Option<String>,
     /// That user's roles when the call was admitted. A stream ends if the user loses one of them.
@@ -24,7 +25,7 @@ impl Caller {
         caller.ok_or_else(|| Status::internal("this service was not added with Builder::leader_service"))
     }
 
-    /// Whether the user has this role. False while authentication is off.
+    /// Whether the user has this role. False without a user.
     #[must_use]
     pub fn has_role(&self, role: &str) -> bool {
         self.roles.iter().any(|own| own == role)

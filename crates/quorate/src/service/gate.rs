@@ -1,6 +1,7 @@
 //! Admits a call to the program's service: on the leader, after a login, and once the views are current.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 
 use http::{Request, Response};
@@ -35,6 +36,8 @@ pub(crate) struct Gate {
     request_bytes_max: usize,
     program: Handle,
     slots: SlotLocks,
+    /// Whether a caller without a token is admitted.
+    is_public: bool,
 }
 
 type Served = BoxFuture<'static, Result<Response<Body>, Status>>;
@@ -62,6 +65,14 @@ impl Gate {
             request_bytes_max,
             program,
             slots: SlotLocks::default(),
+            is_public: false,
+        }
+    }
+
+    pub(crate) fn public(self) -> Self {
+        Self {
+            is_public: true,
+            ..self
         }
     }
 
@@ -132,7 +143,11 @@ impl Gate {
                 // The handler may have admitted the caller for any of its roles.
                 let rights = Vec::from_iter(caller.roles.iter().cloned().map(Right::Role));
                 let rights = move || rights.clone();
-                let revocation = || self.authorizer.tokens.revocation(&metadata, rights.clone());
+                let is_anonymous = self.is_public && caller.user.is_none();
+                let revocation = || match is_anonymous {
+                    true => Box::pin(pending()),
+                    false => self.authorizer.tokens.revocation(&metadata, rights.clone()),
+                };
                 // A handler can read requests in a task of its own, while its client reads no responses.
                 let body = revocable::request(body, revocation());
                 head.extensions.insert(caller);
@@ -191,10 +206,10 @@ impl Gate {
         deadline: Instant,
     ) -> Result<Admission, Status> {
         self.term_or_redirect().await?;
-        self.authorizer
-            .require_login(metadata, deadline)
-            .await
-            .map_err(unauthorized)?;
+        if self.needs_login(metadata) {
+            let checked = self.authorizer.require_login(metadata, deadline);
+            checked.await.map_err(unauthorized)?;
+        }
         let slot = match head.headers.get("quorate-request-id") {
             Some(id) => Some(
                 self.slots
@@ -247,12 +262,21 @@ impl Gate {
         snapshot: &Snapshot,
     ) -> Result<Caller, Status> {
         let user = self.authorizer.tokens.user(&snapshot.0, metadata);
-        let (user, roles) = user.map_err(|denied| unauthorized(auth_error(denied)))?.unzip();
+        let (user, roles) = match user {
+            Ok(user) => user.unzip(),
+            Err(_) if !self.needs_login(metadata) => (None, None),
+            Err(denied) => return Err(unauthorized(auth_error(denied))),
+        };
         Ok(Caller {
             roles: roles.unwrap_or_default(),
             address: head.extensions.get().and_then(Connection::remote),
             user,
         })
+    }
+
+    /// An invalid token is an error also for a public service, so that its client logs in again.
+    fn needs_login(&self, metadata: &MetadataMap) -> bool {
+        !self.is_public || self.authorizer.tokens.has_sent_token(metadata)
     }
 
     /// Holds the call during an election.

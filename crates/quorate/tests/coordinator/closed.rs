@@ -6,18 +6,22 @@ use std::time::Duration;
 use quorate::Builder;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
-use quorate_api::etcdserverpb::lease_client::LeaseClient;
+use quorate_api::etcdserverpb::watch_client::WatchClient;
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{
-    AuthDisableRequest, AuthUserAddRequest, AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
+    AuthDisableRequest, AuthUserAddRequest, AuthenticateRequest, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 use quorate_api::v1;
+use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_api::v1::root_client::RootClient;
 use quorate_client::{Client, Worker};
 use quorate_tls::Secrets;
 use serde_json::json;
 use tempfile::NamedTempFile;
+use tokio::sync::mpsc;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, Streaming};
 
 use crate::cluster::{Cluster, LONG_TIMEOUT, WAIT, database, receive, rpc, trailer, with_timeout};
 use crate::etcd;
@@ -194,52 +198,106 @@ async fn built_in_tokens_outlast_auth_enable_and_stored_users_end_with_auth_disa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn removing_a_secret_revokes_its_password_and_its_renewed_tokens() {
-    let mut cluster = start(1, |builder| builder).await;
+async fn removing_a_secret_from_the_file_revokes_its_password_tokens_and_streams() {
+    let (mut cluster, file) = (Cluster::unstarted(1).await, secret_file(SECRET));
+    let coordinator = cluster.builder(0).secret_file(file.path()).start().await;
+    cluster.insert_replica(0, coordinator.unwrap());
+    cluster.wait_until_idle().await;
+    assert_eq!(put(&cluster, "").await, Err(Code::Unauthenticated));
     let old = built_in_token(cluster.channel(0), OPERATOR).await;
-    cluster.stop_replica(0).await;
-    start_replica(&mut cluster, 0, &format!("{NEW_SECRET} {SECRET}"), |builder| {
-        builder
-    })
-    .await;
-    let new = authenticate(cluster.channel(0), OPERATOR, password(NEW_SECRET, OPERATOR));
-    let (new, renewed) = (new.await.unwrap(), renew(&cluster, &old).await);
+    let mut old_watch = WatchStream::open(&cluster, &old).await;
+
+    std::fs::write(&file, format!("{NEW_SECRET} {SECRET}")).unwrap();
+    let log_in = async || {
+        authenticate(cluster.channel(0), OPERATOR, password(NEW_SECRET, OPERATOR))
+            .await
+            .ok()
+    };
+    let new = WAIT.until("the new secret is accepted", log_in).await;
+    let (renewed, mut new_watch) = (
+        renew(&cluster, &old).await,
+        WatchStream::open(&cluster, &new).await,
+    );
+    let status = async || {
+        let mut client = ClusterClient::new(cluster.channel(0));
+        rpc(client.status(with_token(&new, v1::StatusRequest::default()))).await
+    };
+
+    std::fs::write(&file, &NEW_SECRET[..9]).unwrap();
+    let is_reported = async || {
+        status()
+            .await
+            .warnings
+            .join("")
+            .contains("the previous secrets stay in use")
+    };
+    WAIT.until("the damaged file is reported", is_reported).await;
+    assert_eq!(status().await.secrets.len(), 2);
     for token in [&old, &renewed, &new] {
         assert_eq!(put(&cluster, token).await, Ok(()));
     }
+    assert_eq!(old_watch.add().await, "");
 
-    cluster.stop_replica(0).await;
-    start_replica(&mut cluster, 0, NEW_SECRET, |builder| builder).await;
+    std::fs::write(&file, NEW_SECRET).unwrap();
+    let ended = with_timeout(old_watch.responses.message()).await;
+    assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(new_watch.add().await, "");
     assert_eq!(put(&cluster, &new).await, Ok(()));
     for token in [&old, &renewed] {
         assert_eq!(put(&cluster, token).await, Err(Code::Unauthenticated));
     }
     let login = authenticate(cluster.channel(0), OPERATOR, password(SECRET, OPERATOR)).await;
     assert_eq!(login.unwrap_err().code(), Code::InvalidArgument);
+    WAIT.until("the warning has ended", async || !is_reported().await)
+        .await;
     cluster.stop().await;
 }
 
+/// A stream of etcd's watches of a key that never changes.
+struct WatchStream {
+    requests: mpsc::UnboundedSender<WatchRequest>,
+    responses: Streaming<WatchResponse>,
+}
+
+impl WatchStream {
+    async fn open(cluster: &Cluster, token: &str) -> Self {
+        let (requests, mut sent) = mpsc::unbounded_channel();
+        let sent = futures_util::stream::poll_fn(move |context| sent.poll_recv(context));
+        let responses = rpc(WatchClient::new(cluster.channel(0)).watch(with_token(token, sent))).await;
+        let mut stream = Self { requests, responses };
+        assert_eq!(stream.add().await, "");
+        stream
+    }
+
+    /// Returns why the new watch is refused.
+    async fn add(&mut self) -> String {
+        let create = WatchCreateRequest {
+            key: "idle".into(),
+            ..Default::default()
+        };
+        let request_union = Some(RequestUnion::CreateRequest(create));
+        self.requests.send(WatchRequest { request_union }).unwrap();
+        receive(&mut self.responses).await.cancel_reason
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_token_still_renews_a_lease_and_does_nothing_else() {
-    const TTL: Duration = Duration::from_secs(1);
+async fn a_built_in_token_does_not_expire_and_an_expired_one_still_adds_watches_to_its_stream() {
+    const TTL: Duration = Duration::from_secs(3);
     let cluster = start(1, |builder| builder.auth_token_ttl(TTL)).await;
-    let mut leases = LeaseClient::new(cluster.channel(0));
-    let token = WAIT
-        .until("a fresh token grants a lease", async || {
-            let token = built_in_token(cluster.channel(0), OPERATOR).await;
-            let grant = with_token(&token, LeaseGrantRequest { ttl: 600, id: 7 });
-            leases.clone().lease_grant(grant).await.ok().map(|_| token)
-        })
-        .await;
-    WAIT.until("the token has expired", async || {
+    let built_in = built_in_token(cluster.channel(0), OPERATOR).await;
+    enable_auth_at(Admin(cluster.channel(0), Some(built_in.clone()))).await;
+    let stored = log_in(&cluster, 0, "root").await;
+    let mut watches = WatchStream::open(&cluster, &stored).await;
+    WAIT.until("the stored user's token has expired", async || {
         // Each use extends the token's lifetime.
         tokio::time::sleep(TTL + TTL / 4).await;
-        put(&cluster, &token).await == Err(Code::Unauthenticated)
+        put(&cluster, &stored).await == Err(Code::Unauthenticated)
     })
     .await;
-    let renewals = futures_util::stream::iter([LeaseKeepAliveRequest { id: 7 }]);
-    let mut responses = rpc(leases.lease_keep_alive(with_token(&token, renewals))).await;
-    assert_eq!(receive(&mut responses).await.ttl, 600);
+    assert_eq!(put(&cluster, &built_in).await, Ok(()));
+    assert_eq!(watches.add().await, "");
+    assert_eq!(put(&cluster, &stored).await, Err(Code::Unauthenticated));
     cluster.stop().await;
 }
 
@@ -283,6 +341,13 @@ async fn a_closed_replica_forwards_no_stranger_to_an_open_one_and_logs_in_withou
     cluster.stop_replica(2).await;
     let client = built_in_client(&cluster, OPERATOR);
     client.cluster().status(node).await.unwrap();
+    // This replica may be the one with the wrong secret, so the client must be free to try another.
+    let login = authenticate(cluster.channel(0), OPERATOR, password(NEW_SECRET, OPERATOR)).await;
+    let error = login.unwrap_err();
+    assert!(
+        error.code() == Code::Unavailable && error.message().contains("another secret"),
+        "{error}"
+    );
     let client = built_in_client(&cluster, WORKER);
     client
         .stale_root()

@@ -1,6 +1,6 @@
 //! What a handler learns about its caller, and what a reader without a login learns about rows.
 
-use quorate::{Caller, Table};
+use quorate::{Builder, Caller, Table};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Response, Streaming};
 
 use crate::cluster::{Cluster, LONG, NUMBERS, write};
-use crate::echo;
+use crate::echo::{self, Echo};
 
 /// With the users `root` and `ann`, whose passwords are their names.
 pub(crate) async fn enable_auth(cluster: &Cluster) {
@@ -40,20 +40,58 @@ fn secret_file() -> NamedTempFile {
     file
 }
 
-#[tokio::test]
-async fn a_closed_replica_serves_the_programs_service_without_a_login() {
+/// Returns a cluster with a secret, whose service responds with its caller's name.
+async fn start_closed(secret: &NamedTempFile, add: fn(Builder, Echo) -> Builder) -> Cluster {
     let service = echo::service_of_requests(async |request| {
         Ok(Response::new(format!("{:?}", Caller::of(&request)?.user)))
     });
-    let secret = secret_file();
-    let cluster = Cluster::start(1, |_, builder| {
-        let builder = builder.leader_service(service.clone()).secret_file(secret.path());
-        builder.operator_address("0.0.0.0:0")
+    Cluster::start(3, |_, builder| {
+        add(builder, service.clone()).secret_file(secret.path())
     })
-    .await;
+    .await
+}
+
+fn built_in_client(cluster: &Cluster, secret: &NamedTempFile, name: &str) -> Client {
+    let password = Secrets::read(secret.path()).unwrap().first().password(name);
+    let builder = Client::builder(cluster.seeds.clone()).deadline(LONG);
+    builder
+        .credentials(Credentials::new(name, password))
+        .connect()
+        .unwrap()
+}
+
+#[tokio::test]
+async fn in_a_closed_cluster_the_programs_service_needs_a_login_and_sees_it() {
+    let secret = secret_file();
+    let cluster = start_closed(&secret, Builder::leader_service).await;
+    assert_eq!(cluster.call("").await.unwrap_err().code(), Code::Unauthenticated);
+    for number in 0..3 {
+        let denial = echo::call(cluster.channel(number), String::new()).await;
+        assert_eq!(denial.unwrap_err().code(), Code::Unauthenticated);
+    }
+    for name in ["quorate-operator", "quorate-worker"] {
+        let client = built_in_client(&cluster, &secret, name);
+        let response = echo::call(client.leader_channel(), String::new()).await;
+        assert_eq!(response.unwrap(), format!("Some({name:?})"));
+    }
+}
+
+#[tokio::test]
+async fn a_public_service_needs_no_login_and_opens_nothing_else() {
+    let secret = secret_file();
+    let cluster = start_closed(&secret, Builder::public_leader_service).await;
     assert_eq!(cluster.call("").await.unwrap(), "None");
+    let mut stream = echo::open_stream(cluster.client.leader_channel(), "").await;
+    assert_eq!(stream.message().await.unwrap().unwrap(), "");
+    let next = timeout(std::time::Duration::from_millis(200), stream.message()).await;
+    assert!(next.is_err(), "{next:?}");
     let routes = cluster.client.pool("p").routes().await.map(drop);
     assert!(matches!(routes, Err(Error::Denied { .. })), "{routes:?}");
+
+    let operator = built_in_client(&cluster, &secret, "quorate-operator");
+    operator.pools().await.unwrap();
+    let response = echo::call(operator.leader_channel(), String::new()).await;
+    assert_eq!(response.unwrap(), r#"Some("quorate-operator")"#);
 }
 
 #[tokio::test]
@@ -73,6 +111,7 @@ async fn a_handler_knows_its_caller_and_the_status_hides_rows_while_authenticati
             .check_table(NUMBERS)
             .leader_service(service.clone())
             .secret_file(secret.path())
+            .open_client_port(true)
     })
     .await;
     assert_eq!(cluster.call("").await.unwrap(), "None false 127.0.0.1");

@@ -9,5 +9,6 @@ pub(crate) mod metrics;
 pub(crate) mod profile;
 pub(crate) mod proposal_result;
 pub(crate) mod pulse;
+pub(crate) mod secrets;
 pub(crate) mod tasks;
 pub(crate) mod unavailable;

@@ -4,6 +4,7 @@ use quorate_types::Revision;
 use tokio::sync::watch;
 
 use super::handle::Replica;
+use crate::base::secrets::SecretsReport;
 use crate::base::unavailable::Unavailable;
 
 impl Replica {
@@ -25,6 +26,18 @@ impl Replica {
     /// can be read.
     pub fn kv_auth_changes(&self) -> Result<watch::Receiver<Revision>, Unavailable> {
         Ok(self.components()?.applied_state.subscribe_kv_auth())
+    }
+
+    /// Wakes the subscribers of [`Self::kv_auth_changes`] after a change that is not in the state.
+    pub fn announce_auth_change(&self) {
+        if let Ok(components) = self.components() {
+            components.applied_state.announce_kv_auth();
+        }
+    }
+
+    /// Sets what the status shows about the cluster's secrets.
+    pub fn report_secrets(&self, report: SecretsReport) {
+        self.inner().secrets.send_replace(report);
     }
 
     /// Returns whether this replica knows, without asking a leader, that its state lacks committed entries:

@@ -21,6 +21,7 @@ use crate::base::leadership::{LeaderChange, Leadership};
 use crate::base::metrics::Metrics;
 use crate::base::profile::Timing;
 use crate::base::pulse::Pulse;
+use crate::base::secrets::SecretsReport;
 use crate::base::tasks::TaskGroup;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::log_comparison::LogComparison;
@@ -49,6 +50,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) call_connections: CallConnections,
     pub(crate) expiries: ExpiryReports,
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
+    pub(crate) secrets: watch::Sender<SecretsReport>,
     pub(crate) certificates: OnceLock<Box<dyn Fn() -> Vec<CertificateExpiry> + Send + Sync>>,
     pub(crate) program_warnings: OnceLock<Box<dyn Fn(&StateImage) -> Vec<String> + Send + Sync>>,
     /// True while the embedding program could not work as the leader. `None` without a program.

@@ -105,6 +105,7 @@ impl Replica {
             call_connections: CallConnections::default(),
             expiries: ExpiryReports::new(EXPIRY_BATCHES_MAX),
             auth_warnings: OnceLock::new(),
+            secrets: watch::Sender::default(),
             certificates: OnceLock::new(),
             program_warnings: OnceLock::new(),
             program_declines: watch::Sender::default(),

@@ -70,6 +70,8 @@ pub struct Status {
     pub digest: u128,
     /// The digest of the data alone, without the applied index and the last entry's timestamp.
     pub content_digest: u128,
+    /// The ids of the cluster's secrets that it accepts. The first signs.
+    pub secrets: Vec<String>,
     /// The number of collections in all databases.
     pub collections: u64,
     /// The number of partitions in all collections.
@@ -149,6 +151,7 @@ impl Replica {
             feature_level: 0,
             digest: 0,
             content_digest: 0,
+            secrets: inner.secrets.borrow().ids.clone(),
             collections: 0,
             partitions: 0,
             sessions: 0,
@@ -174,6 +177,7 @@ impl Replica {
         status.warnings.extend(self.rejected_put_warnings());
         status.warnings.extend(self.memory_warnings());
         status.warnings.extend(self.certificate_warnings());
+        status.warnings.extend(inner.secrets.borrow().warning.clone());
         add_timing_warnings(&mut status);
         status.warnings.extend(self.unreachable_members());
         status.warnings.extend(inner.damage.borrow().warnings());

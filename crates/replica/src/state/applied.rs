@@ -379,6 +379,10 @@ impl AppliedState {
         self.kv_leases.subscribe()
     }
 
+    pub(crate) fn announce_kv_auth(&self) {
+        self.kv_auth.send_modify(|_| ());
+    }
+
     pub(crate) fn subscribe_kv_auth(&self) -> watch::Receiver<Revision> {
         self.kv_auth.subscribe()
     }

@@ -219,7 +219,7 @@ async fn the_secret_gives_the_workers_login_and_is_hidden_from_the_program() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, SECRET).unwrap();
     let path = file.path().to_str().unwrap();
-    let cluster = TestCluster::with_flags(1, &["--secret-file", path]).await;
+    let cluster = TestCluster::with_flags(1, &["--secret-file", path, "--open-client-port"]).await;
     enable_auth(&cluster.local.seeds()[0]).await;
     let scenario = Scenario::new(&cluster, "login");
     for (name, value) in [("QUORATE_SECRET", SECRET), ("QUORATE_SECRET_FILE", path)] {
@@ -227,6 +227,15 @@ async fn the_secret_gives_the_workers_login_and_is_hidden_from_the_program() {
         command.env(name, value);
         assert_eq!(scenario.spawn(name, command).exit_code(), Some(0));
         assert!(!scenario.read("program.env").contains(value), "{name}");
+    }
+    for (user, is_passed_on) in [
+        ("quorate-operator:its-password", false),
+        ("app:its-password", true),
+    ] {
+        let mut command = scenario.command("etcdctl", &["--", "sh", "-c", "env >program.env"]);
+        command.env("QUORATE_SECRET", SECRET).env("ETCDCTL_USER", user);
+        assert_eq!(scenario.spawn("etcdctl", command).exit_code(), Some(0));
+        assert_eq!(scenario.read("program.env").contains(user), is_passed_on);
     }
     let clients = cluster.succeeds(&["clients", "--user", "root:se:cret"]);
     assert!(
