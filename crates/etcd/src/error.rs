@@ -208,9 +208,7 @@ pub(crate) fn built_in_name() -> Status {
 }
 
 pub(crate) fn other_secret() -> Status {
-    Status::unavailable(
-        "etcdserver: this replica has no leader, and another secret than that of the password",
-    )
+    Status::unavailable("etcdserver: this replica has another secret, and is cut off from the leader")
 }
 
 pub(crate) fn no_login_would_remain() -> Status {
