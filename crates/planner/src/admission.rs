@@ -9,7 +9,7 @@ use crate::workers::LiveWorker;
 const FIRST_ALLOWANCE: u64 = 4;
 const DOUBLING_MS: u64 = 1_000;
 /// The items of a draining worker will stop soon anyway, so a doubt about the next worker counts for less.
-const DRAIN_DOUBLING_MS: u64 = 200;
+const DRAIN_DOUBLING_MS: u64 = 100;
 /// Moves wait this long for a new worker, instead of going to fuller workers and moving again.
 const NEW_WORKER_WAIT_MS: u64 = 5_000;
 
