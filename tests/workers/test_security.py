@@ -76,9 +76,14 @@ def test_a_worker_notices_a_new_password_before_the_next_failover(pool, cluster,
     pool.put("a")
     pool.start("one", ttl=600, QUORATE_USER=pool.name, QUORATE_PASSWORD_FILE=tmp_path / "password", **cluster.tls)
     before = pool.settle(one=1)
+    # The pause separates the worker's login from that of etcdctl.
+    pool.workers["one"].send_signal(signal.SIGSTOP)
     set_password("passwd", "new")
-    wait_for(lambda: any(re.search(f"failed login.*{pool.name}", cluster.log(name)) for name in cluster.members))
+    earlier = sum(logins(cluster, name) for name in cluster.members)
+    pool.workers["one"].send_signal(signal.SIGCONT)
+    wait_for(lambda: sum(logins(cluster, name) for name in cluster.members) > earlier)
     assert pool.settle(one=1) == before
+    assert not any(re.search(f"failed login.*{pool.name}", cluster.log(name)) for name in cluster.members)
 
 
 @pytest.mark.parametrize(
