@@ -76,9 +76,9 @@ def test_the_wait_for_the_stagger_counts_towards_the_pause(monkeypatch, waited, 
 def test_a_dead_follower_is_dialled_once_and_then_left_alone(monkeypatch):
     connect, dialled = Dialer.connect, []
 
-    async def counting(dialer):
+    async def counting(dialer, may_wait):
         dialled.append(dialer.address)
-        return await connect(dialer)
+        return await connect(dialer, may_wait)
 
     @with_channel()
     async def run(fake, _):
