@@ -65,6 +65,9 @@ fn score<C: Control>(control: C, schedule: &Schedule) -> (f64, World<C>) {
     (100.0 * sum / steps, world)
 }
 
+/// A sick worker whose loads have hung waits up to ten minutes for its next trial, and then needs time to take its share.
+const REPAIR_MS: u64 = 720_000;
+
 fn run(seed: u64, items_max: usize, prepares: bool) -> Outcome {
     let schedule = Schedule::new(seed, items_max);
     let (mut real, standbys) = (Real::new(FEATURE_LEVEL_MAX), [1, 2, 1, 0, 1][seed as usize % 5]);
@@ -77,7 +80,7 @@ fn run(seed: u64, items_max: usize, prepares: bool) -> Outcome {
     world
         .control
         .change(PoolChange::Work(WorkCommand::Retry { collection: None }));
-    let is_balanced = world.within(600_000, |world| {
+    let is_balanced = world.within(REPAIR_MS, |world| {
         // Two workers with one name have no lasting session.
         let each = (standbys as usize).min(world.counts().len().saturating_sub(1));
         world.is_balanced()
@@ -135,6 +138,12 @@ fn a_repaired_worker_gets_copies_beside_one_that_keeps_crashing() {
     let outcome = run(556_457, usize::MAX, true);
     assert_eq!(outcome.schedule.kind, Kind::Mixed);
     assert!(outcome.is_balanced);
+}
+
+/// In this seed, a worker fails everything while items hang, and gets the longest delay of a trial.
+#[test]
+fn a_repaired_worker_gets_its_share_after_the_longest_delay() {
+    assert!(run(261_939, usize::MAX, false).is_balanced);
 }
 
 /// The first seeds of each kind, and the first of each kind of sick worker among five.
