@@ -17,9 +17,9 @@ type Config struct {
 	Seeds []string
 	// TLS is nil for plain TCP. Its RootCAs cannot change; [NewConnFromEnv] follows a CA file instead.
 	TLS *tls.Config
-	// User logs in with Password, or with the content of PasswordFile, which is read again when the cluster rejects the
-	// password. If the connection has logged in before, its calls and workers then wait for the right one.
-	// A built-in login follows its file within seconds.
+	// User logs in with Password, or with the content of PasswordFile. A connection follows that file within seconds of
+	// the cluster accepting its new password. If it has logged in before and its password is rejected, its calls and
+	// workers wait for the right one.
 	User, Password, PasswordFile string
 	// RequestIDs gives each unary call to your own services a request id, so that it is resent even if its outcome is
 	// unknown. A handler that has committed does not run again, but what it does outside Quorate must be safe to repeat.
