@@ -101,7 +101,7 @@ install_python_lint() {
 }
 
 vector_db_libraries() {
-    python_packages vector-db faiss-cpu==1.16.1 grpcio==1.86.1 numpy==2.6.0 protobuf==7.37.1 pyarrow==27.0.0 pymilvus==3.0.5 \
+    python_packages vector-db cryptography==51.0.1 faiss-cpu==1.16.1 grpcio==1.86.1 numpy==2.6.0 protobuf==7.37.1 pyarrow==27.0.0 pymilvus==3.0.5 \
         hatchling==1.33.0 mypy==2.5.0 pytest==9.2.0 types-grpcio==1.86.1.20261226 types-protobuf==7.37.0.20261227
 }
 
@@ -120,7 +120,7 @@ install_pymilvus() {
 }
 
 workers_libraries() {
-    python_packages workers grpcio==1.86.1 protobuf==7.37.1 grpcio-tools==1.86.1 mypy-protobuf==5.1.0 \
+    python_packages workers cryptography==51.0.1 grpcio==1.86.1 protobuf==7.37.1 grpcio-tools==1.86.1 mypy-protobuf==5.1.0 \
         hatchling==1.33.0 mypy==2.5.0 pytest==9.2.0 types-grpcio==1.86.1.20261226 types-protobuf==7.37.0.20261227
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -15,13 +16,28 @@ import (
 
 const pool = "fleet"
 
+// The replicas listen only on loopback, so this protects nothing.
+const secret = "3f9a1c7e5b2d8046a9c1e7f35b2d80463f9a1c7e5b2d8046"
+
 type quorateStore struct{}
 
-func (quorateStore) server() []string { return []string{*serverBinary, "serve"} }
+func (quorateStore) server() []string {
+	if *isOpen {
+		return []string{*serverBinary, "serve"}
+	}
+	return []string{"env", "QUORATE_SECRET=" + secret, *serverBinary, "serve"}
+}
+
+func connect(user string, config quorate.Config) (*quorate.Conn, error) {
+	if !*isOpen {
+		config.User, config.Password = user, fmt.Sprintf("%x", sha256.Sum256([]byte(user+":"+secret)))
+	}
+	return quorate.NewConn(config)
+}
 
 func (quorateStore) runMember(endpoints []string, number int, m *member) error {
 	options := []grpc.DialOption{grpc.WithContextDialer(m.dial), grpc.WithStreamInterceptor(m.watchSessions)}
-	conn, err := quorate.NewConn(quorate.Config{Seeds: endpoints, DialOptions: options})
+	conn, err := connect("quorate-worker", quorate.Config{Seeds: endpoints, DialOptions: options})
 	if err != nil {
 		return err
 	}
@@ -59,7 +75,7 @@ func (s sessionStream) RecvMsg(response any) error {
 type quorateWriter struct{ *quorate.Conn }
 
 func (quorateStore) newWriter(endpoints []string) (writer, error) {
-	conn, err := quorate.NewConn(quorate.Config{Seeds: endpoints})
+	conn, err := connect("quorate-operator", quorate.Config{Seeds: endpoints})
 	return quorateWriter{conn}, err
 }
 

@@ -102,7 +102,10 @@ func (c *call) retry(a *attempt, err error, trailer metadata.MD, sent bool) erro
 	c.followRedirect(trailer)
 	broken := outcome == "" && isCutOff(err)
 	switch {
-	// This comes first, because it has the reason UNSPECIFIED.
+	// These two come first, because they have the reason UNSPECIFIED.
+	case outcome == "not-executed" && code == codes.Unauthenticated && c.conn.login.isByHandshake():
+		// The leader has revoked this connection's password. The next connection rereads the file.
+		a.route.link.disconnect()
 	case outcome == "not-executed" && code == codes.Unauthenticated && c.conn.config.User != "":
 		c.needsLogin, c.staleToken = true, a.token
 	case value(trailer, "quorate-reason") != "":
@@ -180,6 +183,9 @@ func (c *call) rejected(err error) error {
 func (c *call) giveUp() error {
 	if c.conn.topology.ctx.Err() != nil {
 		return errClosed
+	}
+	if err := c.conn.topology.denial(); err != nil {
+		return c.rejected(err)
 	}
 	code, message := codes.Unavailable, "no leader took the call"
 	if c.ctx.Err() != nil {

@@ -3,6 +3,7 @@ package quorate
 import (
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -15,7 +16,8 @@ type Config struct {
 	// Seeds are the addresses of some replicas, as HOST, HOST:PORT, a URL, or a list of them as in QUORATE_SEEDS.
 	// The connection finds the others.
 	Seeds []string
-	// TLS is nil for plain TCP. Its RootCAs cannot change; [NewConnFromEnv] follows a CA file instead.
+	// If TLS is nil, a built-in login such as quorate-worker derives its TLS from the password, unless a seed has http://.
+	// Other connections are then plain TCP. The RootCAs cannot change; [NewConnFromEnv] follows a CA file instead.
 	TLS *tls.Config
 	// User logs in with Password, or with the content of PasswordFile. A connection follows that file within seconds of
 	// the cluster accepting its new password. If it has logged in before and its password is rejected, its calls and
@@ -59,6 +61,19 @@ func NewConnFromEnv(config Config) (*Conn, error) {
 var misplacedPassword = regexp.MustCompile(`(^|:|\s)([0-9A-Za-z]{32,}|[0-9A-Za-z+/]{32,}=+)\s*$`)
 
 var errMisplacedPassword = errors.New("cannot read the password file, whose name looks like a password and is not shown")
+
+func (c Config) isBuiltIn() bool {
+	return c.User == "quorate-worker" || c.User == "quorate-operator"
+}
+
+// rejection says that the cluster does not accept the password, and what to do.
+func (c Config) rejection() string {
+	remedy := "a stored user needs its current password, and authentication must be on"
+	if c.isBuiltIn() {
+		remedy = "use what `quorate secret password " + strings.TrimPrefix(c.User, "quorate-") + "` prints for this cluster's secret"
+	}
+	return fmt.Sprintf("cannot log in as %q: wrong user name or password; %s", c.User, remedy)
+}
 
 // password returns the current password, which is empty without a user.
 func (c Config) password() (string, error) {

@@ -4,6 +4,7 @@ package quorate
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -39,8 +40,13 @@ var _ grpc.ClientConnInterface = (*Conn)(nil)
 
 // NewConn checks the configuration, and connects in the background.
 func NewConn(config Config) (*Conn, error) {
-	if config.TLS != nil {
+	switch {
+	case config.TLS != nil:
 		return newConn(config, credentials.NewTLS(config.TLS))
+	case config.isBuiltIn() && !asksForPlaintext(config.Seeds):
+		return newConn(config, newPasswordTLS(config))
+	case config.isBuiltIn():
+		slog.Warn("a seed of Quorate has http://, so the password travels in the clear")
 	}
 	return newConn(config, insecure.NewCredentials())
 }
@@ -66,6 +72,7 @@ func newConn(config Config, transport credentials.TransportCredentials) (*Conn, 
 		writes:    newWrites(),
 		resendFor: time.Minute,
 	}
+	c.login.handshake, _ = transport.(*passwordTLS)
 	if config.User != "" {
 		c.topology.watchers.Go(func() { c.login.keepFresh(c.topology) })
 		c.topology.watchers.Go(func() { c.login.followPasswordFile(c.topology) })

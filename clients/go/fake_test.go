@@ -79,7 +79,7 @@ func newFake(t *testing.T, config Config, setups ...func(*fake)) *fake {
 		setup(f)
 	}
 	f.mu.Unlock()
-	config.Seeds = []string{f.members[f.seed-1].ClientAddress}
+	config.Seeds = []string{"http://" + f.members[f.seed-1].ClientAddress}
 	if f.hidesMembers {
 		for _, member := range f.members {
 			member.ClientAddress = "127.0.0.1:1"

@@ -21,8 +21,9 @@ const renewalsPerTTL = 3
 
 // login holds the token that all calls of a connection share.
 type login struct {
-	config Config
-	latest atomic.Value
+	config    Config
+	handshake *passwordTLS
+	latest    atomic.Value
 	// Full during a login, so that concurrent calls share one. It guards the fields below.
 	busy        chan struct{}
 	password    string
@@ -49,8 +50,9 @@ func (l *login) lock(ctx context.Context) bool {
 
 func (l *login) unlock() { <-l.busy }
 
-func (l *login) isBuiltIn() bool {
-	return l.config.User == "quorate-worker" || l.config.User == "quorate-operator"
+// isByHandshake is true if each connection logs in by itself. The password must then never be sent.
+func (l *login) isByHandshake() bool {
+	return l.handshake != nil && l.handshake.isInUse.Load()
 }
 
 func (l *login) requestToken(ctx context.Context, conn *grpc.ClientConn, password string) (string, error) {
@@ -61,6 +63,9 @@ func (l *login) requestToken(ctx context.Context, conn *grpc.ClientConn, passwor
 
 // renew replaces the stale token, unless another call already has. Only the code Unauthenticated is final.
 func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) error {
+	if l.isByHandshake() {
+		return nil
+	}
 	if !l.lock(ctx) {
 		return ctx.Err()
 	}
@@ -95,11 +100,7 @@ func (l *login) renew(ctx context.Context, conn *grpc.ClientConn, stale string) 
 	if l.hasLoggedIn && l.config.PasswordFile != "" {
 		code = codes.Unavailable
 	}
-	remedy := "a stored user needs its current password, and authentication must be on"
-	if l.isBuiltIn() {
-		remedy = "use what `quorate secret password " + strings.TrimPrefix(l.config.User, "quorate-") + "` prints for this cluster's secret"
-	}
-	return status.Errorf(code, "cannot log in as %q: wrong user name or password; %s", l.config.User, remedy)
+	return status.Error(code, l.config.rejection())
 }
 
 // hasPasswordToTry gives up the password only after a rejection, so that an operator can update the file before the cluster.
@@ -187,7 +188,7 @@ func (l *login) switchPassword(t *topology) {
 	if !isNew {
 		return
 	}
-	if !l.isBuiltIn() {
+	if !l.config.isBuiltIn() {
 		// A try of the password would cost a hash. The exchange logs in once the cluster rejects the token.
 		l.exchange(t, l.token())
 		return

@@ -1,6 +1,7 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -59,7 +60,7 @@ func (s *subscription) attempt() error {
 	client := s.routes.pool.conn
 	conn, node := client.topology.replicaAfter(s.node)
 	if conn == nil {
-		return errors.New(client.topology.describe())
+		return cmp.Or(client.topology.denial(), errors.New(client.topology.describe()))
 	}
 	s.node = node
 	ctx, cancel := context.WithCancel(s.routes.ctx)

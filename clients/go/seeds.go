@@ -14,6 +14,10 @@ const defaultHost, defaultPort = "127.0.0.1", "2379"
 
 var errMalformedSeed = errors.New("is not HOST, HOST:PORT or [IPV6]:PORT")
 
+func asksForPlaintext(seeds []string) bool {
+	return strings.Contains(strings.ToLower(strings.Join(seeds, ",")), "http://")
+}
+
 // parseSeeds returns each replica as HOST:PORT, as the Rust and Python clients do. A seed may itself be a list.
 func parseSeeds(seeds []string, hasTLS bool) (addresses []string, _ error) {
 	isSeparator := func(c rune) bool { return c == ',' || c == ';' || unicode.IsSpace(c) }

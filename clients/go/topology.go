@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
 
 	"quorate/clients/go/internal/wire"
 )
@@ -131,12 +133,15 @@ func (t *topology) reportOverdue() {
 	}
 }
 
-// wait returns the route to the leader, or nil if the context ends or the topology is closed first.
+// wait returns the route to the leader, or nil if the context ends, the topology is closed or the login is denied first.
 func (t *topology) wait(ctx context.Context) *route {
 	for ctx.Err() == nil && t.ctx.Err() == nil {
 		route, routed := t.currentRoute()
 		if route != nil {
 			return route
+		}
+		if t.denial() != nil {
+			break
 		}
 		select {
 		case <-routed:
@@ -145,6 +150,39 @@ func (t *topology) wait(ctx context.Context) *route {
 		}
 	}
 	return nil
+}
+
+// denial is the error of all calls while no replica responds, and most seeds do not know the password.
+func (t *topology) denial() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.isDenied() {
+		return nil
+	}
+	rejection := t.transport.(*passwordTLS).config.rejection()
+	return status.Errorf(codes.Unauthenticated, "%s. If the replicas have certificates of their own, give the client their CA", rejection)
+}
+
+// A client that has logged in before waits for its file to get the right password instead. The caller holds the lock.
+func (t *topology) isDenied() bool {
+	handshake, _ := t.transport.(*passwordTLS)
+	if handshake == nil || handshake.config.PasswordFile != "" && t.cluster != nil {
+		return false
+	}
+	seeds, refusals := 0, 0
+	for address, r := range t.replicas {
+		if r.conn != nil {
+			return false
+		}
+		if slices.Contains(t.seeds, address) {
+			seeds++
+			// gRPC keeps only the text of a failed handshake.
+			if strings.Contains(r.err.Error(), errUnknownPassword.Error()) {
+				refusals++
+			}
+		}
+	}
+	return refusals > seeds/2
 }
 
 // replicaAfter returns the responding replica that follows this node, a random one for node 0, or nil if none responds.
@@ -303,6 +341,9 @@ func (t *topology) lose(r *replica, why error) (successor *connection) {
 	}
 	r.conn, r.err = nil, why
 	t.reroute()
+	if t.isDenied() {
+		t.setRoute(nil)
+	}
 	return successor
 }
 

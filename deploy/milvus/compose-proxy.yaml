@@ -7,7 +7,7 @@ services:
       context: milvus
       args:
         QUORATE_IMAGE: ${QUORATE_IMAGE:-quorate:0.11.0}
-        MILVUS_IMAGE: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.15}
+        MILVUS_IMAGE: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.28}
     environment:
       QUORATE_SEEDS: a:2379,b:2379,c:2379
       QUORATE_TLS_CERT: /etc/quorate/tls/tls.crt

@@ -9,7 +9,7 @@ services:
   # Milvus before 2.3.7 cannot send a login to etcd, so a client certificate admits it. On one machine, one self-signed
   # certificate serves as the CA, the replicas' and the clients'. Milvus' image has openssl.
   certificate:
-    image: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.15}
+    image: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.28}
     entrypoint: [sh, -ec]
     command:
       - >-
@@ -40,7 +40,7 @@ services:
   b: *replica
   c: *replica
   milvus:
-    image: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.15}
+    image: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.28}
     command: [milvus, run, standalone]
     # The volume belongs to root, which is no longer the image's user from Milvus 3.0 on.
     user: "0:0"

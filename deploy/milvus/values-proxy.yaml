@@ -7,6 +7,15 @@ externalEtcd:
   endpoints:
     - 127.0.0.1:2379
 
+# The CA with which each proxy verifies the replicas. The guide creates the Secret.
+volumes:
+  - name: quorate-ca
+    secret:
+      secretName: milvus-quorate
+      items: [{key: ca.crt, path: ca.crt}]
+volumeMounts:
+  - {name: quorate-ca, mountPath: /etc/quorate/ca, readOnly: true}
+
 # Fence only processes that have a standby. Each declares the keys of its own role; `by-dev` is Milvus' etcd.rootPath.
 # These lists replace those in values.yaml.
 mixCoordinator:

@@ -95,7 +95,8 @@ class Etcdctl:
         endpoints = ",".join(f"{scheme}://{address}" for address in addresses)
         self.command = [*wrapper, ETCD_BIN / "etcdctl", f"--endpoints={endpoints}"]
         self.command += [f"--dial-timeout={CALL_TIMEOUT_S}s", f"--command-timeout={CALL_TIMEOUT_S}s"]
-        self.command += [f"--cacert={access.ca}", f"--cert={access.certificate}", f"--key={access.key}"] if access.ca else []
+        self.command += [f"--cacert={access.ca}"] if access.ca else []
+        self.command += [f"--cert={access.certificate}", f"--key={access.key}"] if access.certificate else []
         self.command += [f"--user={access.user}:{access.password}"] if access.password else []
 
     def call(self, *arguments):

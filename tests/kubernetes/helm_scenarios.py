@@ -45,12 +45,15 @@ def install(namespace):
             release.test()
         assert members(namespace) == voters(3)
         assert_closed(namespace)
+        ca = namespace.directory / "quorate.crt"
+        ca.write_bytes(namespace.kubectl("exec", "quorate-0", "--", "quorate", "secret", "ca"))
+        Etcdctl(namespace.pod_addresses(), replace(Access.built_in(namespace), ca=ca)).put("encrypted")
         release.uninstall()
         release.install()
 
 
 def secret_rotation(namespace):
-    """Three upgrades replace the secret. One that would split the replicas is refused."""
+    """Three upgrades replace the secret and no pod, and a rollback does not undo them. One that would split the replicas is refused."""
     release = Release(namespace)
     release.install("stopDelaySeconds=0")
     first, worker = Access.built_in(namespace), worker_login(namespace)
@@ -60,27 +63,27 @@ def secret_rotation(namespace):
         Etcdctl(namespace.pod_addresses(), access).put("key")
 
     def rotate(step):
-        old = namespace.pods
         release.upgrade(f"secret.rotation={step}")
-        namespace.wait_ready(3, replaced=old.values())
 
     old = namespace.uids()
-    assert "would not accept each other's secret" in fails(lambda: release.upgrade("secret.rotation=switch"))
+    assert "needs a second secret" in fails(lambda: release.upgrade("secret.rotation=switch"))
     assert "cannot change openPeerPort" in fails(lambda: release.upgrade("openPeerPort=true"))
     assert "does not exist" in fails(lambda: release.upgrade("secret.existingName=missing"))
     release.upgrade("secret.existingName=quorate-secret")
     release.upgrade("secret.existingName=")
-    assert namespace.uids() == old, "a pod was replaced"
 
     rotate("add")
     assert (Access.built_in(namespace), worker_login(namespace)) == (first, worker)
     rotate("switch")
-    second, old = Access.built_in(namespace), namespace.uids()
+    second = Access.built_in(namespace)
     release.upgrade()
-    assert namespace.uids() == old, "repeating a step replaced a pod"
+    assert Access.built_in(namespace) == second, "repeating a step changed the secret"
     put(first)
     put(second)
     rotate("")
+    release.rollback("1")
+    assert namespace.uids() == old, "a pod was replaced"
+    assert Access.built_in(namespace) == second
     put(second)
     assert "authentication failed" in fails(lambda: put(first), CallFailed)
     assert worker_login(namespace) != worker

@@ -95,7 +95,9 @@ def main(chart, kafka):
         run("helm", "install", "quorate", "deploy/helm/quorate", "-n", "coordinator", "--create-namespace", *presets, *WAIT)
         login = run("kubectl", "-n", "coordinator", "exec", "quorate-0", "--", "quorate", "secret", "login", "operator")
         username, password = login.strip().split(":")
-        run("kubectl", "create", "secret", "generic", "milvus-quorate", f"--from-literal={username=!s}", f"--from-literal={password=!s}")
+        ca = run("kubectl", "-n", "coordinator", "exec", "quorate-0", "--", "quorate", "secret", "ca")
+        entries = (f"{username=!s}", f"{password=!s}", f"ca.crt={ca}")
+        run("kubectl", "create", "secret", "generic", "milvus-quorate", *(f"--from-literal={entry}" for entry in entries))
         values = "--values=deploy/milvus/values.yaml,deploy/milvus/values-proxy.yaml,tests/milvus/values.yaml"
         run("helm", "install", "milvus", chart, values, f"--set=externalKafka.brokerList={kafka}", *WAIT)
         user = User(get("service", "milvus")["spec"]["clusterIP"])

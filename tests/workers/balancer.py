@@ -45,7 +45,9 @@ class Balancer:
         cert, key = new_certificate(cluster.directory, "balancer")
         (cluster.directory / "balancer.pem").write_text(Path(cert).read_text() + Path(key).read_text())
         self._port = secure if terminates_tls else plain
-        self.variables = {"QUORATE_SEEDS": f"{HOST}:{self._port}"} | ({"QUORATE_TLS_CA": cert} if terminates_tls else {})
+        # A balancer that reads HTTP/2 cannot pass the TLS of a built-in login on.
+        scheme = "http://" if "http2" in file and not terminates_tls else ""
+        self.variables = {"QUORATE_SEEDS": f"{scheme}{HOST}:{self._port}"} | ({"QUORATE_TLS_CA": cert} if terminates_tls else {})
         changes = {f"10.0.0.{number}:2379": address for number, address in enumerate(cluster.addresses.values(), 1)}
         changes |= {
             "bind :2379": f"bind {HOST}:{plain}",

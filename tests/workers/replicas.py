@@ -30,7 +30,7 @@ def block_on(start):
 
 
 class Cluster(launcher.Cluster):
-    def __init__(self, program, directory, names="abc", flags=(), advertised=HOST, closed=False, **client):
+    def __init__(self, program, directory, names="abc", flags=(), advertised=HOST, closed=False, scheme="", **client):
         """A `closed` cluster has a secret and listens on all interfaces, and its channel is the operator's."""
         super().__init__([program, "serve", *flags], launcher.on_loopback(names, advertised), directory)
         # USER:PASSWORD of `worker` and of `operator`.
@@ -43,7 +43,7 @@ class Cluster(launcher.Cluster):
                 self.logins[login] = f"quorate-{login}:{hashlib.sha256(f'quorate-{login}:{secret}'.encode()).hexdigest()}"
             client["login"] = Login(*self.logins["operator"].split(":"))
         self.addresses = {name: member.address for name, member in self.members.items()}
-        self.channel = block_on(lambda: LeaderChannel(self.seeds, **client).__aenter__())
+        self.channel = block_on(lambda: LeaderChannel(scheme + self.seeds, **client).__aenter__())
 
     def __enter__(self):
         self.start(*self.members)

@@ -17,11 +17,15 @@ ROLE_TTL = 10
 
 
 @pytest.mark.parametrize("program", RELEASED_PROGRAMS, indirect=True)
-def test_released_workers_keep_their_items(built, program, tmp_path):
-    with Cluster(built("released"), tmp_path) as cluster, Pool(cluster, program) as pool:
+def test_released_workers_keep_their_items_in_a_closed_cluster(built, program, tmp_path):
+    with Cluster(built("released"), tmp_path, closed=True, scheme="http://") as cluster, Pool(cluster, program) as pool:
         cluster.wait_until_whole()
         pool.put("a")
-        pool.start("one")
+        pool.start("one", QUORATE_USER=cluster.logins["worker"])
+        status = [built("quorate"), "status", "--user", cluster.logins["operator"], "--seeds"]
+        refused = subprocess.run([*status, cluster.seeds], capture_output=True, text=True, check=False, env=ENVIRONMENT)
+        assert refused.returncode and "write http:// before the seeds" in refused.stderr
+        subprocess.run([*status, f"http://{cluster.seeds}", f"--deadline-ms={WAIT_SECONDS}s"], check=True, env=ENVIRONMENT)
         runs = pool.settle(one=1)
 
         def add_item():
@@ -39,7 +43,7 @@ def test_released_workers_keep_their_items(built, program, tmp_path):
             # Each release takes over from the other.
             for leader in cluster.members:
                 transfer = ["leader", "transfer", "--to", leader, "--seeds", cluster.seeds, f"--deadline-ms={WAIT_SECONDS}s"]
-                subprocess.run([built("released"), *transfer], check=True, env=ENVIRONMENT)
+                subprocess.run([built("released"), *transfer, "--user", cluster.logins["operator"]], check=True, env=ENVIRONMENT)
                 add_item()
         cluster.kill(cluster.leader())
         add_item()

@@ -22,6 +22,8 @@ pub struct FailoverOptions {
     pub faults: Vec<LeaderFault>,
     /// The replicas' timeouts: `lan`, `zone` or `region`; `None` leaves the default.
     pub profile: Option<String>,
+    /// Whether the cluster has no secret, so that it needs neither logins nor TLS.
+    pub is_open: bool,
     /// The directory for data and logs, which is kept afterwards. `None` uses a temporary directory.
     pub directory: Option<PathBuf>,
     /// Objects to create in the catalog before the first round: half collections, half partitions.
@@ -110,6 +112,7 @@ mod tests {
             rounds: 1,
             faults: vec![LeaderFault::Sigkill],
             profile: None,
+            is_open: false,
             directory: None,
             objects: 100_000,
             ballast_mb: 0,

@@ -61,6 +61,7 @@ async fn measure_failover(
             &options.program,
             options.replicas,
             options.profile.as_deref(),
+            !options.is_open,
             data_dir.path(),
         )
         .await?,

@@ -35,6 +35,8 @@ enum Measure {
     Bytes,
     Errors,
     Watches,
+    /// Those without TLS
+    Plaintext,
 }
 
 #[derive(Default, Serialize)]
@@ -45,6 +47,7 @@ struct ClientView {
     bytes_per_second: f64,
     errors: u64,
     watches: u64,
+    plaintext: bool,
     method: String,
     replicas: Vec<String>,
     #[serde(skip)]
@@ -98,6 +101,7 @@ impl ClientView {
         self.bytes_per_second += busy.bytes as f64 / seconds;
         self.errors += busy.errors;
         self.watches += busy.watches;
+        self.plaintext |= busy.plaintext;
         self.replicas.push(replica.to_owned());
         if self.method.is_empty() || busy.method_requests > self.method_requests {
             (self.method, self.method_requests) = (busy.method, busy.method_requests);
@@ -110,6 +114,7 @@ impl ClientView {
             Measure::Bytes => self.bytes_per_second,
             Measure::Errors => self.errors as f64,
             Measure::Watches => self.watches as f64,
+            Measure::Plaintext => self.plaintext.into(),
         }
     }
 }
@@ -124,6 +129,9 @@ impl TableRow for ClientView {
         (right("BYTES/S"), |row| format!("{:.0}", row.bytes_per_second)),
         (right("ERRORS"), |row| row.errors.to_string()),
         (right("WATCHES"), |row| row.watches.to_string()),
+        (left("TLS"), |row| {
+            if row.plaintext { "no" } else { "yes" }.to_owned()
+        }),
         (left("METHOD"), |row| row.method.clone()),
         (left("REPLICAS"), |row| row.replicas.join(",")),
     ];

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -15,7 +16,7 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 
 use crate::exit::Failure;
-use crate::output::{Format, Output};
+use crate::output::{Format, Output, print_note};
 
 pub(crate) const HELP_HEADING: &str = "Cluster and output";
 /// The longest deadline that the client library accepts: a day.
@@ -30,7 +31,7 @@ type Endpoints = Vec<Endpoint>;
 #[command(next_help_heading = HELP_HEADING)]
 pub(crate) struct ConnectionFlags {
     /// Replicas to connect to, separated by commas: HOST, HOST:PORT or a URL. One running replica is enough to discover
-    /// the others. QUORATE_ENDPOINTS also sets this
+    /// the others. A built-in login uses TLS unless a URL has http://. QUORATE_ENDPOINTS also sets this
     #[arg(
         long,
         visible_alias = "endpoints",
@@ -99,8 +100,15 @@ impl ConnectionFlags {
         mut seeds: Vec<String>,
         credentials: Option<Credentials>,
     ) -> Result<Client, Failure> {
+        let is_built_in = credentials.as_ref().is_some_and(Credentials::is_built_in);
+        let is_plaintext = self.asks_for_plaintext();
         if seeds.is_empty() {
-            seeds = seed_addresses(&self.seeds, self.tls()?.is_some())?;
+            seeds = seed_addresses(&self.seeds, self.tls()?.is_some() || is_built_in && !is_plaintext)?;
+        }
+        if is_built_in && is_plaintext {
+            static NOTE: Once = Once::new();
+            NOTE.call_once(|| print_note("a seed has http://, so the password travels in the clear"));
+            seeds = seeds.iter().map(|seed| format!("http://{seed}")).collect();
         }
         let client = Client::builder(seeds).deadline(self.deadline());
         let client = match self.tls()? {
@@ -112,6 +120,23 @@ impl ConnectionFlags {
             None => client,
         };
         client.connect().map_err(flag_error)
+    }
+
+    pub(crate) fn asks_for_plaintext(&self) -> bool {
+        self.seeds.iter().flatten().any(|seed| seed.tls == Some(false))
+    }
+
+    /// The same flags, with `http://` before each seed unless they have TLS files.
+    pub(crate) fn with_plaintext_seeds(&self) -> Self {
+        let mut flags = self.clone();
+        if flags.tls_ca.is_none() {
+            flags
+                .seeds
+                .iter_mut()
+                .flatten()
+                .for_each(|seed| seed.tls = Some(false));
+        }
+        flags
     }
 
     /// Those of `--user`, or else those of `login` if there is a secret.
@@ -207,7 +232,9 @@ pub(crate) fn seed_addresses(seeds: &[Endpoints], has_tls: bool) -> Result<Vec<S
     let seeds = seeds.iter().flatten();
     if let Some(Endpoint { address, .. }) = seeds.clone().find(|seed| seed.tls == Some(!has_tls)) {
         return Err(Failure::Usage(if has_tls {
-            format!("http://{address} has no TLS, but --tls-ca or QUORATE_TLS_CA is set; write https://")
+            format!(
+                "http://{address} has no TLS, but --tls-ca or another setting asks for it; write https://"
+            )
         } else {
             format!("https://{address} needs TLS; give the CA of its certificate with --tls-ca")
         }));
@@ -251,7 +278,7 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Re
 }
 
 /// The client library's message starts with the name of the invalid option, which is also the flag's name.
-fn flag_error(error: impl std::fmt::Display) -> Failure {
+pub(crate) fn flag_error(error: impl std::fmt::Display) -> Failure {
     Failure::Usage(format!("--{error}"))
 }
 

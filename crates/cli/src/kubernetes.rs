@@ -1,15 +1,18 @@
 //! `quorate kubernetes`: the flags and exit codes of the commands in `quorate-kubernetes`.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_client::{Client, TlsFiles};
+use quorate_client::Client;
 use quorate_config::value::millis;
+use quorate_host::{Network, Tcp};
 use quorate_kubernetes::{
     Error, RebuildProgress, RebuildRequest, is_supported_size, preflight, prepare, reconcile,
 };
-use quorate_tls::BuiltInLogin;
+use quorate_tls::{BuiltInLogin, ClientTls, PasswordUse, Secret, Secrets};
+use quorate_types::format_error_chain;
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
@@ -257,13 +260,31 @@ impl quorate_kubernetes::ClientSettings for ConnectionFlags {
         self.client_at(seeds, credentials).map_err(to_kubernetes_error)
     }
 
+    fn without_derived_tls(&self) -> Box<dyn quorate_kubernetes::ClientSettings> {
+        Box::new(self.with_plaintext_seeds())
+    }
+
     fn operator_password(&self) -> Result<Option<String>, Error> {
         self.password_of(BuiltInLogin::Operator)
             .map_err(to_kubernetes_error)
     }
 
-    fn tls(&self) -> Result<Option<TlsFiles>, Error> {
-        ConnectionFlags::tls(self).map_err(to_kubernetes_error)
+    fn secret_ids(&self) -> Result<Vec<String>, Error> {
+        let secrets = self.secrets().map_err(to_kubernetes_error)?;
+        Ok(secrets.iter().flat_map(Secrets::iter).map(Secret::id).collect())
+    }
+
+    fn network(&self) -> Result<Arc<dyn Network>, Error> {
+        let tcp = Arc::new(Tcp);
+        if let Some(files) = self.tls().map_err(to_kubernetes_error)? {
+            let tls = ClientTls::load(&files).map_err(|error| Error::Usage(format_error_chain(&error)))?;
+            return Ok(tls.network(tcp));
+        }
+        let operator = self.built_in_credentials(BuiltInLogin::Operator);
+        Ok(match operator.map_err(to_kubernetes_error)? {
+            Some(operator) if !self.asks_for_plaintext() => operator.network(tcp, PasswordUse::CheckOnly),
+            _ => tcp,
+        })
     }
 
     fn timeout(&self) -> Duration {

@@ -2,15 +2,19 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_client::Credentials;
 use quorate_config::address::{Endpoint, endpoints, http_address};
 use quorate_config::value;
+use quorate_host::{Network, Tcp};
 use quorate_proxy::{Error, Proxy, Settings};
 use quorate_supervisor::{is_program_stopped, run_program};
+use quorate_tls::{BuiltInLogin, PasswordUse};
 use tokio::runtime::Builder;
 
-use crate::connect::{seed_addresses, tls_files};
+use crate::connect::{flag_error, seed_addresses, tls_files};
 use crate::exit::Failure;
 use crate::serve;
 use crate::signals::Signals;
@@ -55,7 +59,12 @@ pub(crate) struct Arguments {
     #[arg(long, env = "QUORATE_PROXY_HTTP", value_name = "[HOST:]PORT", value_parser = probe_address)]
     http: Option<String>,
 
-    /// Use TLS, and verify the replicas' certificates with this CA (PEM)
+    /// Use TLS, and verify the replicas with the worker's password in this file. The proxy does not log in with it
+    #[arg(long, env = "QUORATE_PROXY_PASSWORD_FILE", value_name = "FILE")]
+    password_file: Option<PathBuf>,
+
+    /// Use TLS, and verify the replicas' certificates with this CA (PEM), such as that of `quorate secret ca`. This
+    /// takes precedence over --password-file
     #[arg(long, env = "QUORATE_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
@@ -126,7 +135,13 @@ fn probe_address(text: &str) -> Result<String, String> {
 
 pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     let tls = tls_files(&arguments.tls_ca, &arguments.tls_cert, &arguments.tls_key)?;
-    let seeds = seed_addresses(&arguments.seeds, tls.is_some())?;
+    let password_file = arguments.password_file.as_deref().filter(|_| tls.is_none());
+    let seeds = seed_addresses(&arguments.seeds, tls.is_some() || password_file.is_some())?;
+    let mut network: Arc<dyn Network> = Arc::new(Tcp);
+    if password_file.is_some() {
+        let worker = Credentials::parse(BuiltInLogin::Worker.name(), password_file).map_err(flag_error)?;
+        network = worker.network(network, PasswordUse::CheckOnly);
+    }
     if seeds.iter().all(|seed| *seed == arguments.listen) {
         return Err(Failure::Usage(format!(
             "--seeds names the proxy's own address {}; list the replicas, or change --listen",
@@ -147,19 +162,21 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
     quorate_host::keep_spare_thread(runtime.handle(), || ());
-    let code = runtime.block_on(Box::pin(serve(settings, &arguments.program)));
+    let code = runtime.block_on(Box::pin(serve(network, settings, &arguments.program)));
     // Do not wait for blocking tasks, so that a pending DNS lookup cannot delay the exit.
     runtime.shutdown_background();
     log.exit(code)
 }
 
 /// Runs the proxy until `program` exits or, without a program, until a signal. Returns the exit code.
-async fn serve(settings: Settings, program: &[OsString]) -> Result<u8, Failure> {
+async fn serve(network: Arc<dyn Network>, settings: Settings, program: &[OsString]) -> Result<u8, Failure> {
     let fence_ttl = settings.fence_ttl.unwrap_or_default();
-    let mut proxy = Proxy::start(settings).await.map_err(|error| match error {
-        Error::Tls(_) => Failure::Usage(error.to_string()),
-        Error::Listen(..) => Failure::Failed(error.to_string()),
-    })?;
+    let mut proxy = Proxy::start_on(network, settings)
+        .await
+        .map_err(|error| match error {
+            Error::Tls(_) => Failure::Usage(error.to_string()),
+            Error::Listen(..) => Failure::Failed(error.to_string()),
+        })?;
     let code = match program {
         [] => {
             Signals::new()?.next().await;

@@ -1,4 +1,4 @@
-//! `quorate secret`: creates the cluster's secret, and prints its built-in logins.
+//! `quorate secret`: creates the cluster's secret, and prints the built-in logins and the CA that derive from it.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_tls::{BuiltInLogin, Secret};
+use quorate_tls::{BuiltInLogin, Secret, Secrets, client_port_cas};
 
 use crate::connect::load_secrets;
 use crate::exit::Failure;
@@ -23,7 +23,7 @@ Of several secrets, the first is used.
 
 Examples:
   export QUORATE_USER=$(quorate secret login worker --secret-file quorate.secret)
-  export ETCDCTL_USER=$(quorate secret login operator --secret-file quorate.secret)";
+  export ETCDCTL_USER=$(quorate secret login operator --secret-file quorate.secret) ETCDCTL_CACERT=quorate.crt";
 
 const PASSWORD_HELP: &str = "\
 Of several secrets, the first is used.
@@ -31,6 +31,13 @@ Of several secrets, the first is used.
 Example:
   quorate secret password worker --secret-file quorate.secret > worker.password
   export QUORATE_USER=quorate-worker QUORATE_PASSWORD_FILE=worker.password";
+
+const CA_HELP: &str = "\
+Clients of etcd and stored users need this file for TLS. It has one CA for each secret, and is not confidential.
+
+Example:
+  quorate secret ca --secret-file quorate.secret > quorate.crt
+  export ETCDCTL_CACERT=quorate.crt";
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -52,12 +59,21 @@ enum Command {
     /// Print only the password of a built-in login, for a password file
     #[command(after_help = PASSWORD_HELP)]
     Password(LoginArguments),
+    /// Print the CA with which clients verify the replicas (PEM)
+    #[command(after_help = CA_HELP)]
+    Ca(SecretFlag),
 }
 
 #[derive(Debug, Args)]
 struct LoginArguments {
     /// Which login to print
     login: Login,
+    #[command(flatten)]
+    secret: SecretFlag,
+}
+
+#[derive(Debug, Args)]
+struct SecretFlag {
     /// The cluster's secret. QUORATE_SECRET_FILE or QUORATE_SECRET also sets this
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -82,6 +98,10 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
             let (_, password) = name_and_password(arguments)?;
             write_privately(&format!("{password}\n"))
         }
+        Command::Ca(secret) => {
+            let cas = client_port_cas(&secret.load()?);
+            write(&cas.map_err(|error| Failure::Failed(error.to_string()))?)
+        }
     }
 }
 
@@ -90,10 +110,15 @@ fn name_and_password(arguments: LoginArguments) -> Result<(&'static str, String)
         Login::Worker => BuiltInLogin::Worker,
         Login::Operator => BuiltInLogin::Operator,
     };
-    let secrets = load_secrets(arguments.secret_file)?.ok_or_else(|| {
-        Failure::Usage("a login derives from the cluster's secret; give it with --secret-file, QUORATE_SECRET_FILE or QUORATE_SECRET".to_owned())
-    })?;
+    let secrets = arguments.secret.load()?;
     Ok((login.name(), secrets.first().password(login.name())))
+}
+
+impl SecretFlag {
+    fn load(self) -> Result<Secrets, Failure> {
+        const MISSING: &str = "this command needs the cluster's secret; give it with --secret-file, QUORATE_SECRET_FILE or QUORATE_SECRET";
+        load_secrets(self.secret_file)?.ok_or_else(|| Failure::Usage(MISSING.to_owned()))
+    }
 }
 
 fn create(path: &Path) -> Result<(), Failure> {

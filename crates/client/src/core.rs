@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::call::Caller;
-use crate::login::Login;
+use crate::login::Authentication;
 use crate::request_ids::RequestIds;
 use crate::token_renewal::keep_token_fresh;
 use crate::topology::{Topology, maintain_connections, wait_until_closed};
@@ -28,10 +28,9 @@ impl Core {
     pub(crate) fn start(
         seeds: Vec<String>,
         network: Arc<dyn Network>,
-        tls: Option<ClientTls>,
-        login: Option<Login>,
+        authentication: Authentication,
     ) -> Arc<Self> {
-        let topology = Arc::new(Topology::new(seeds, login));
+        let topology = Arc::new(Topology::new(seeds, authentication));
         let caller = Caller {
             topology: Arc::clone(&topology),
         };
@@ -42,7 +41,7 @@ impl Core {
             caller,
             tasks: Mutex::new(Some(JoinSet::new())),
         });
-        core.spawn(maintain_connections(Arc::clone(&topology), network, tls));
+        core.spawn(maintain_connections(Arc::clone(&topology), network));
         core.spawn(async move {
             tokio::join!(biased; topology.probe_leader(), keep_token_fresh(&topology));
         });

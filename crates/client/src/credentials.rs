@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_api::etcdserverpb::AuthenticateRequest;
-use quorate_tls::{BuiltInLogin, Secrets, is_misplaced_secret};
+use quorate_host::Network;
+use quorate_tls::{BuiltInLogin, PasswordUse, Secrets, is_misplaced_secret, password_network};
 
 use crate::environment::variable;
 use crate::error::Error;
@@ -93,6 +95,19 @@ impl Credentials {
         Self { file, ..self }
     }
 
+    /// For the commands: a network that dials only replicas that know this built-in login's current password.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn network(self, inner: Arc<dyn Network>, usage: PasswordUse) -> Arc<dyn Network> {
+        let credentials = Mutex::new(self);
+        let password = move || {
+            let mut credentials = credentials.lock().unwrap_or_else(PoisonError::into_inner);
+            credentials.reload();
+            credentials.password.clone()
+        };
+        password_network(inner, password, usage)
+    }
+
     pub(crate) fn request(&self) -> AuthenticateRequest {
         AuthenticateRequest {
             name: self.name.clone(),
@@ -100,8 +115,26 @@ impl Credentials {
         }
     }
 
-    pub(crate) fn is_built_in(&self) -> bool {
+    /// Whether this is `quorate-worker` or `quorate-operator`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_built_in(&self) -> bool {
         BuiltInLogin::named(&self.name).is_some()
+    }
+
+    /// Says that the cluster does not accept the password, and what to do.
+    pub(crate) fn rejection(&self) -> String {
+        let remedy = match self.is_built_in() {
+            true => format!(
+                "use what `quorate secret password {}` prints for this cluster's secret",
+                self.name.trim_start_matches("quorate-")
+            ),
+            false => "a stored user needs its current password, and authentication must be on".to_owned(),
+        };
+        format!(
+            "cannot log in as {:?}: wrong user name or password; {remedy}",
+            self.name
+        )
     }
 
     pub(crate) fn can_reload(&self) -> bool {

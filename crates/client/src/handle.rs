@@ -57,7 +57,10 @@ impl Handle {
         let mut views = topology.watch_view();
         let found = views.wait_for(|view| view.closed || view.leader_route.is_some());
         let found = match timeout(self.call_timeout, found).await {
-            Ok(Ok(view)) if !view.closed => view.cached_leader.clone(),
+            Ok(Ok(view)) if !view.closed => match view.denial.clone() {
+                Some(message) => return Err(Error::Denied { message }),
+                None => view.cached_leader.clone(),
+            },
             Ok(_) => return Err(Error::closed(Outcome::NotExecuted)),
             Err(_) => None,
         };

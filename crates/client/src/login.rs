@@ -1,9 +1,10 @@
 //! Stores the client's authentication token, and logs in to get a new one.
 //!
-//! A client logs in only after a replica has asked for it. So credentials cost nothing while authentication
-//! is off, and calls that need no login work without a leader.
+//! This serves stored users, and a built-in login with the user's own TLS or with `http://`. Any other built-in login
+//! is part of the TLS handshake. A client sends its password only after a replica has asked for it. So credentials cost
+//! nothing while authentication is off, and calls that need no login work without a leader.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -20,6 +21,16 @@ use crate::timers::{LOGIN_PAUSE, LOGIN_PAUSE_MAX, jittered};
 
 /// The delay before a call that waits for a new password is resent, and so rereads the file.
 const REREAD_AFTER_MS: u32 = 250;
+
+/// How a client proves who it is.
+#[derive(Debug, Clone)]
+pub(crate) enum Authentication {
+    None,
+    /// It sends its password for a token, and the token with each request.
+    Token(Arc<Login>),
+    /// The TLS handshake logs each connection in, with the password of that moment.
+    Handshake(Arc<Credentials>),
+}
 
 #[derive(Debug)]
 pub(crate) struct Login {
@@ -156,27 +167,28 @@ impl State {
 
     /// Final without a file, because only a restart can then give the program another password.
     fn rejection_status(&self, has_logged_in: bool) -> Status {
-        let name = &self.credentials.name;
-        let remedy = match self.credentials.is_built_in() {
-            true => format!(
-                "use what `quorate secret password {}` prints for this cluster's secret",
-                name.trim_start_matches("quorate-")
-            ),
-            false => "a stored user needs its current password, and authentication must be on".to_owned(),
-        };
-        let message = format!("cannot log in as {name:?}: wrong user name or password; {remedy}");
-        if has_logged_in && self.credentials.can_reload() {
-            let kind = Kind::Overloaded(v1::Overloaded {
-                retry_after_ms: REREAD_AFTER_MS,
-            });
-            return status_with_detail(Code::Unavailable, message, kind);
+        match has_logged_in && self.credentials.can_reload() {
+            true => waiting_status(self.credentials.rejection()),
+            false => denied_status(self.credentials.rejection()),
         }
-        status_with_detail(
-            Code::Unauthenticated,
-            message,
-            Kind::Refused(v1::Refused::default()),
-        )
     }
+}
+
+/// A status that makes the retry loop wait for a new password.
+pub(crate) fn waiting_status(message: String) -> Status {
+    let kind = Kind::Overloaded(v1::Overloaded {
+        retry_after_ms: REREAD_AFTER_MS,
+    });
+    status_with_detail(Code::Unavailable, message, kind)
+}
+
+/// A status that ends the retry loop.
+pub(crate) fn denied_status(message: String) -> Status {
+    status_with_detail(
+        Code::Unauthenticated,
+        message,
+        Kind::Refused(v1::Refused::default()),
+    )
 }
 
 /// For a user without a password, the message starts with "auth: ".

@@ -15,7 +15,7 @@ use tonic::codegen::http::{HeaderValue, Request};
 
 use crate::call::{AttemptResult, Router, Target};
 use crate::credentials::Credentials;
-use crate::login::Login;
+use crate::login::{Authentication, Login};
 use crate::timers::{LOGIN_PAUSE, TIMEOUT, jittered};
 use crate::topology::{Topology, wait_until_closed};
 
@@ -23,7 +23,9 @@ const RENEWALS_PER_TTL: u32 = 3;
 
 /// Runs until the client is closed.
 pub(crate) async fn keep_token_fresh(topology: &Topology) {
-    let Some(login) = &topology.login else { return };
+    let Authentication::Token(login) = &topology.authentication else {
+        return;
+    };
     let renewing = async {
         let mut pause = LOGIN_PAUSE;
         loop {

@@ -5,11 +5,10 @@
 //! header and keeps the rest of the status.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures_util::TryFutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
+use futures_util::{FutureExt, TryFutureExt};
 use http_body::Frame;
 use quorate_api::etcdserverpb::AuthenticateRequest;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
@@ -21,7 +20,7 @@ use tonic::body::Body;
 use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
 use tonic::transport::Channel;
 
-use crate::login::Login;
+use crate::login::{Authentication, Login, waiting_status};
 
 /// The largest response that the client accepts: one page of a listing whose items have the maximum size.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -30,8 +29,9 @@ const DETAILS_HEADER: &str = "grpc-status-details-bin";
 
 #[derive(Debug, Clone)]
 pub(crate) struct Transport {
-    channel: Channel,
-    login: Option<Arc<Login>>,
+    /// Without a channel, the response to every request.
+    channel: Result<Channel, Status>,
+    authentication: Authentication,
     pub(crate) traffic: TrafficCounter,
     node: Option<NodeId>,
     /// Set once the connection takes no new requests, as after a GOAWAY. Its open streams may continue.
@@ -39,11 +39,22 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub(crate) fn new(channel: Channel, login: Option<Arc<Login>>, traffic: TrafficCounter) -> Self {
+    pub(crate) fn new(channel: Channel, authentication: Authentication, traffic: TrafficCounter) -> Self {
         Self {
-            channel,
-            login,
+            channel: Ok(channel),
+            authentication,
             traffic,
+            node: None,
+            is_retired: watch::Sender::default(),
+        }
+    }
+
+    /// Has no connection, and fails every request with `status`.
+    pub(crate) fn failing(status: Status) -> Self {
+        Self {
+            channel: Err(status),
+            authentication: Authentication::None,
+            traffic: TrafficCounter::default(),
             node: None,
             is_retired: watch::Sender::default(),
         }
@@ -68,7 +79,7 @@ impl Transport {
 
     /// Runs [`Login::renew`] over this connection.
     pub(crate) async fn log_in(self, login: &Login, rejected: Option<http::HeaderValue>) -> Status {
-        let anonymous = Self { login: None, ..self };
+        let anonymous = self.anonymous();
         login
             .renew(rejected, move |request| authenticate(anonymous.clone(), request))
             .await
@@ -76,7 +87,15 @@ impl Transport {
 
     /// Logs in over this connection, and leaves the client's token as it is.
     pub(crate) async fn request_token(self, request: AuthenticateRequest) -> Result<String, Status> {
-        authenticate(Self { login: None, ..self }, request).await
+        authenticate(self.anonymous(), request).await
+    }
+
+    fn anonymous(self) -> Self {
+        let authentication = Authentication::None;
+        Self {
+            authentication,
+            ..self
+        }
     }
 
     fn send(
@@ -86,12 +105,17 @@ impl Transport {
         if let Some(node) = self.node {
             request.headers_mut().insert("quorate-forward", node.0.into());
         }
+        let channel = match &mut self.channel {
+            Ok(channel) => channel,
+            Err(status) => return ready(Ok(status.clone().into_http())).left_future(),
+        };
         let is_retired = self.is_retired.clone();
-        Service::call(&mut self.channel, request).inspect_err(move |error| {
+        let response = Service::call(channel, request).inspect_err(move |error| {
             if was_not_delivered(error) {
                 is_retired.send_replace(true);
             }
-        })
+        });
+        response.right_future()
     }
 }
 
@@ -101,12 +125,27 @@ impl Service<http::Request<Body>> for Transport {
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Service::poll_ready(&mut self.channel, cx)
+        match &mut self.channel {
+            Ok(channel) => Service::poll_ready(channel, cx),
+            Err(_) => Poll::Ready(Ok(())),
+        }
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let Some(login) = self.login.clone() else {
-            return Box::pin(self.send(request).map_ok(check_response));
+        let login = match &self.authentication {
+            Authentication::None => return Box::pin(self.send(request).map_ok(check_response)),
+            Authentication::Token(login) => login.clone(),
+            Authentication::Handshake(_) => {
+                let is_retired = self.is_retired.clone();
+                return Box::pin(self.send(request).map_ok(move |mut response| {
+                    if needs_login(response.headers()) {
+                        // The leader has revoked this connection's password. The next connection rereads the file.
+                        is_retired.send_replace(true);
+                        response = waiting_status("the leader rejects the password".to_owned()).into_http();
+                    }
+                    check_response(response)
+                }));
+            }
         };
         let token = login.token();
         if let Some(token) = &token {

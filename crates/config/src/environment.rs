@@ -11,10 +11,11 @@ pub const SEEDS_VARIABLES: [&str; 2] = ["QUORATE_SEEDS", "QUORATE_ENDPOINTS"];
 /// The cluster's secrets themselves. They have no flag, because `ps` shows flags.
 pub const SECRET_VARIABLE: &str = "QUORATE_SECRET";
 /// Known variables that do not belong to a replica setting.
-const OTHER_VARIABLES: [&str; 11] = [
+const OTHER_VARIABLES: [&str; 12] = [
     SECRET_VARIABLE,
     "QUORATE_CONFIG",
     "QUORATE_PROXY_LISTEN",
+    "QUORATE_PROXY_PASSWORD_FILE",
     "QUORATE_PROXY_HTTP",
     "QUORATE_USER",
     "QUORATE_PASSWORD_FILE",

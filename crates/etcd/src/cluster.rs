@@ -203,7 +203,11 @@ impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
             );
             self.list_access.filter_login(required.await)?;
         }
-        let members = self.local_members().await?.to_proto(self.scheme);
+        let has_tls = request.extensions().get::<quorate_host::Encrypted>().is_some();
+        let members = self
+            .local_members()
+            .await?
+            .to_proto(self.scheme.for_caller(has_tls));
         let header = Some(self.header());
         Ok(Response::new(MemberListResponse { header, members }))
     }

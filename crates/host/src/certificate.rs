@@ -11,22 +11,81 @@ pub struct CertificateExpiry {
     pub warning: Option<String>,
 }
 
-/// The common name of the other side's verified certificate. It is in the extensions of every request on a
-/// client connection.
-///
-/// The handshake runs on the first read, after this value was cloned, so all clones share one cell.
-#[derive(Debug, Clone, Default)]
-pub struct CertificateName(Arc<OnceLock<String>>);
+/// The common name of a client's verified certificate. It is in the extensions of every request on that connection.
+#[derive(Debug, Clone)]
+pub struct CertificateName(Arc<str>);
 
 impl CertificateName {
-    /// Records the name after the certificate was verified. Only the first call counts.
-    pub fn set(&self, name: String) {
-        let _ = self.0.set(name);
+    /// The caller must have verified the certificate.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self(name.into())
     }
 
-    /// Returns the name, or `None` before the handshake or if no certificate with a common name was sent.
+    /// The name.
     #[must_use]
-    pub fn get(&self) -> Option<&str> {
-        self.0.get().map(String::as_str)
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// This is in the extensions of every request that a client has sent over TLS.
+#[derive(Debug, Clone, Copy)]
+pub struct Encrypted;
+
+/// A built-in login whose password a client has proved to know.
+pub struct ProvedLogin {
+    /// The user name.
+    pub user: &'static str,
+    /// The password, which identifies the secret.
+    pub password: String,
+}
+
+/// The result of the TLS handshake of an accepted connection.
+///
+/// The handshake runs on the first read, after this value was cloned, so all clones share one cell.
+#[derive(Clone, Default)]
+pub struct Handshake(Arc<OnceLock<Identity>>);
+
+enum Identity {
+    Anonymous,
+    Named(CertificateName),
+    LoggedIn(Arc<ProvedLogin>),
+}
+
+impl Handshake {
+    /// Records a success, with the common name of the client's verified certificate.
+    pub fn end(&self, name: Option<String>) {
+        let named = |name: String| Identity::Named(CertificateName::new(&name));
+        self.0.get_or_init(|| name.map_or(Identity::Anonymous, named));
+    }
+
+    /// Records a success in which the client has proved `login`.
+    pub fn end_with_login(&self, login: Arc<ProvedLogin>) {
+        self.0.get_or_init(|| Identity::LoggedIn(login));
+    }
+
+    /// False before the handshake, and on a connection without TLS.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    /// The common name of the client's certificate.
+    #[must_use]
+    pub fn certificate_name(&self) -> Option<&CertificateName> {
+        match self.0.get()? {
+            Identity::Named(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The login that the client has proved.
+    #[must_use]
+    pub fn login(&self) -> Option<&ProvedLogin> {
+        match self.0.get()? {
+            Identity::LoggedIn(login) => Some(login),
+            _ => None,
+        }
     }
 }

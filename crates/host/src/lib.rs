@@ -32,7 +32,7 @@ mod spare_thread;
 mod tcp;
 mod unsent;
 
-pub use certificate::{CertificateExpiry, CertificateName};
+pub use certificate::{CertificateExpiry, CertificateName, Encrypted, Handshake, ProvedLogin};
 pub use clock::{Clock, SystemClock};
 pub use connection::{Connection, EndReason, ServedConnection};
 pub use descriptor_reserve::{DescriptorReserve, is_descriptor_shortage};

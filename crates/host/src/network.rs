@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::certificate::CertificateName;
+use crate::certificate::Handshake;
 use crate::socket::Socket;
 
 /// A boxed future, the return type of async methods in object-safe traits.
@@ -66,7 +66,8 @@ pub struct Stream {
     unread: Vec<u8>,
     socket: Socket,
     remote: Option<SocketAddr>,
-    certificate_name: Option<CertificateName>,
+    local_ip: Option<IpAddr>,
+    handshake: Option<Handshake>,
     /// Whether `is_write_vectored` has been called; that method explains why it matters.
     was_vectored_queried: AtomicBool,
 }
@@ -80,7 +81,8 @@ impl Stream {
             unread: Vec::new(),
             socket: Socket::default(),
             remote: None,
-            certificate_name: None,
+            local_ip: None,
+            handshake: None,
             was_vectored_queried: AtomicBool::new(false),
         }
     }
@@ -128,17 +130,30 @@ impl Stream {
         }
     }
 
-    /// Attaches the cell in which the TLS handshake will store the common name of the client's certificate.
+    /// Records the address of this host at which the connection has arrived.
     #[must_use]
-    pub fn with_certificate_name(mut self, name: CertificateName) -> Self {
-        self.certificate_name = Some(name);
+    pub(crate) fn arriving_at(self, local: IpAddr) -> Self {
+        let local_ip = Some(local.to_canonical());
+        Self { local_ip, ..self }
+    }
+
+    /// The address of this host at which an accepted connection has arrived, if the transport knows it.
+    #[must_use]
+    pub fn local_ip(&self) -> Option<IpAddr> {
+        self.local_ip
+    }
+
+    /// Attaches the cell in which the TLS handshake will store its result.
+    #[must_use]
+    pub fn with_handshake(mut self, handshake: Handshake) -> Self {
+        self.handshake = Some(handshake);
         self
     }
 
-    /// The common name of the client's certificate, on a connection that was accepted with TLS.
+    /// That cell, on a connection of a listener that accepts TLS.
     #[must_use]
-    pub fn certificate_name(&self) -> Option<CertificateName> {
-        self.certificate_name.clone()
+    pub fn handshake(&self) -> Option<Handshake> {
+        self.handshake.clone()
     }
 
     /// The remote address of an accepted connection, if the transport knows it.

@@ -63,7 +63,8 @@ impl Listen for TcpListener {
             SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
             #[cfg(target_os = "linux")]
             SockRef::from(&stream).set_tcp_user_timeout(Some(USER_TIMEOUT))?;
-            Ok(Stream::tcp(stream).coming_from(remote))
+            let local = stream.local_addr()?.ip();
+            Ok(Stream::tcp(stream).coming_from(remote).arriving_at(local))
         })
     }
 

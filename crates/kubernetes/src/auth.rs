@@ -1,14 +1,12 @@
 //! Creates the root user and enables authentication, through the etcd API.
 
-use std::sync::Arc;
-
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{
     AuthEnableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
     AuthUserGrantRoleRequest, AuthenticateRequest,
 };
-use quorate_host::{Network, Tcp, channel_endpoint, connect_lazy};
-use quorate_tls::{BuiltInLogin, ClientTls};
+use quorate_host::{channel_endpoint, connect_lazy};
+use quorate_tls::BuiltInLogin;
 use quorate_types::format_error_chain;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
@@ -23,12 +21,7 @@ const ROOT: &str = "root";
 /// Sets root's password to `connection.root_password()` and enables authentication, unless it is already on.
 pub(crate) async fn enable(connection: &dyn ClientSettings, address: &str) -> Result<(), Error> {
     let password = connection.root_password()?;
-    let network: Arc<dyn Network> = match connection.tls()? {
-        Some(files) => ClientTls::load(&files)
-            .map_err(|error| Error::Usage(format_error_chain(&error)))?
-            .network(Arc::new(Tcp)),
-        None => Arc::new(Tcp),
-    };
+    let network = connection.network()?;
     let endpoint = channel_endpoint(address, connection.timeout())
         .map_err(|error| Error::Failed(format_error_chain(&error)))?;
     let mut auth = AuthClient::new(connect_lazy(&endpoint.timeout(connection.timeout()), network));

@@ -1,6 +1,6 @@
 //! The health check of `reconcile --check`, which `helm test` runs.
 
-use quorate_client::{Client, Error as ClientError};
+use quorate_client::Client;
 use quorate_types::NodeId;
 
 use crate::cluster::Cluster;
@@ -41,24 +41,22 @@ pub(crate) async fn run(
             return Err(Error::Failed(format!("{}: {warning}", member.name)));
         }
     }
-    check_backup_permission(client, set).await?;
     log_line(&format!("all {} pods are ready, up-to-date voters", set.replicas));
     Ok(())
 }
 
-/// Fails if the backup CronJob, which has this process's credentials, would be denied. That can happen
-/// because authentication stays on after the Helm value that enabled it is removed.
-pub(crate) async fn check_backup_permission(client: &Client, set: &StatefulSet) -> Result<(), Error> {
-    if !set.has_backups {
-        return Ok(());
+/// Asks for a retry until every replica has this process's secrets. The next step of a rotation is safe only then.
+pub(crate) async fn wait_for_secrets(connection: &dyn ClientSettings, client: &Client) -> Result<(), Error> {
+    let ids = connection.secret_ids()?;
+    for member in client.members() {
+        let status = client.cluster().status(NodeId(member.node_id)).await;
+        let status = status.map_err(|error| retry_later(&error.to_string()))?;
+        if !ids.is_empty() && !status.secrets.is_empty() && status.secrets != ids {
+            let name = member.name;
+            return Err(Error::Retry(format!(
+                "waiting for Kubernetes to give {name} the changed Secret"
+            )));
+        }
     }
-    // Probe with a cheap call that needs the same permission as a backup.
-    match client.cluster().pending_members().await {
-        Ok(_) | Err(ClientError::Protocol { .. }) => Ok(()),
-        Err(error @ ClientError::Denied { .. }) => Err(Error::Failed(format!(
-            "every backup will fail, because authentication is on: {error}; set auth.rootSecretName to a Secret \
-             with root's password"
-        ))),
-        Err(error) => Err(retry_later(&error.to_string())),
-    }
+    Ok(())
 }

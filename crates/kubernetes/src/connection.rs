@@ -1,8 +1,10 @@
 //! The trait through which the CLI supplies this crate's settings for connecting to the Quorate cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_client::{Client, TlsFiles};
+use quorate_client::Client;
+use quorate_host::Network;
 
 use crate::error::Error;
 
@@ -14,8 +16,12 @@ pub trait ClientSettings {
     fn client(&self, seeds: Vec<String>) -> Result<Client, Error>;
     /// The password of that login, if there is a secret.
     fn operator_password(&self) -> Result<Option<String>, Error>;
-    /// The client's TLS files, if TLS is on.
-    fn tls(&self) -> Result<Option<TlsFiles>, Error>;
+    /// The ids of the secrets, starting with the one that signs. Empty if there is no secret.
+    fn secret_ids(&self) -> Result<Vec<String>, Error>;
+    /// A network with the client's TLS, whose connections are not logged in.
+    fn network(&self) -> Result<Arc<dyn Network>, Error>;
+    /// The same settings for replicas that do not derive the client port's TLS from the secret.
+    fn without_derived_tls(&self) -> Box<dyn ClientSettings>;
     /// The timeout of one request.
     fn timeout(&self) -> Duration;
     /// The password of root. Fails if the client does not log in as root.

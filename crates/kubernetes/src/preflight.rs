@@ -78,6 +78,8 @@ async fn attempt(api: &KubeClient, options: &Options, connection: &dyn ClientSet
         return Ok(());
     }
     set.replicas = options.replicas;
+    let plaintext = set.needs_plaintext().then(|| connection.without_derived_tls());
+    let connection = plaintext.as_deref().unwrap_or(connection);
     let client = connection.client(target.operator_addresses(&set))?;
     let cluster = Cluster::read(connection, &client, &set, &options.target).await;
     let iteration = Iteration {

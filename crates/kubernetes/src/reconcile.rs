@@ -45,6 +45,8 @@ pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(
     let api = options.target.api()?;
     if options.check {
         let set = options.target.observe(&api).await?;
+        let plaintext = set.needs_plaintext().then(|| connection.without_derived_tls());
+        let connection = plaintext.as_deref().unwrap_or(connection);
         let client = connection.client(options.target.operator_addresses(&set))?;
         let result = check::run(connection, &client, &set, &options.target)
             .boxed_local()
@@ -109,14 +111,18 @@ impl Reconciler<'_> {
         let half_done = records.half_done_rebuild(&set);
         let advice = half_done
             .and_then(|(name, progress)| cancelled::advice(&set, &name, &progress, self.started.elapsed()));
+        let plaintext = set
+            .needs_plaintext()
+            .then(|| self.connection.without_derived_tls());
+        let connection = plaintext.as_deref().unwrap_or(self.connection);
         // A client is tied to one cluster id, which a rebuild changes, so each iteration creates a client.
-        let client = self.connection.client(target.operator_addresses(&set))?;
+        let client = connection.client(target.operator_addresses(&set))?;
         let iteration = Iteration {
             api: self.api,
             target,
             set: &set,
             records,
-            connection: self.connection,
+            connection,
             client: &client,
         };
         let result = self.converge(iteration).boxed_local().await;
@@ -137,8 +143,8 @@ impl Reconciler<'_> {
     }
 
     async fn converge(&mut self, iteration: Iteration<'_>) -> Result<(), Error> {
-        let (client, set) = (iteration.client, iteration.set);
-        let cluster = Cluster::read(self.connection, client, set, iteration.target).await;
+        let (connection, client, set) = (iteration.connection, iteration.client, iteration.set);
+        let cluster = Cluster::read(connection, client, set, iteration.target).await;
         if let Ok(cluster) = &cluster
             && self.options.enable_auth
             && self.auth_enabled_in.as_ref() != Some(&cluster.id)
@@ -147,16 +153,13 @@ impl Reconciler<'_> {
             let address = set
                 .pod(&leader.name)
                 .and_then(|pod| iteration.target.operator_address(pod));
-            auth::enable(
-                self.connection,
-                address.as_ref().unwrap_or(&leader.client_address),
-            )
-            .boxed_local()
-            .await?;
+            auth::enable(connection, address.as_ref().unwrap_or(&leader.client_address))
+                .boxed_local()
+                .await?;
             self.auth_enabled_in = Some(cluster.id.clone());
         }
         iteration.advance(&cluster, plan::next_step).boxed_local().await?;
-        check::check_backup_permission(client, set).await
+        check::wait_for_secrets(connection, client).await
     }
 
     async fn protect_claims(&mut self, set: &StatefulSet) -> Result<(), Error> {

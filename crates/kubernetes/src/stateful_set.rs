@@ -10,8 +10,8 @@ pub(crate) const VOTERS_MAX: usize = 5;
 const REBUILD_ANNOTATION: &str = "quorate/rebuild-name";
 /// For a recovery, this annotation names the pod whose data is kept.
 const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
-/// This annotation is on the StatefulSet while a CronJob is configured to back it up.
-const BACKUPS_ANNOTATION: &str = "quorate/backups";
+/// A pod without this annotation may run 0.10.0, whose client port has no TLS that derives from the secret.
+const DERIVED_TLS_ANNOTATION: &str = "quorate/derived-tls";
 const OPERATOR_ADDRESS_VARIABLE: &str = "QUORATE_OPERATOR_ADDRESS";
 const EXIT_CODE_WAITING: i64 = 3;
 
@@ -24,7 +24,6 @@ pub(crate) struct StatefulSet {
     /// Pods that have been ready for `minReadySeconds`.
     pub(crate) available: usize,
     pub(crate) rebuild: Option<Rebuild>,
-    pub(crate) has_backups: bool,
     /// The pods that exist, by ordinal.
     pub(crate) pods: Vec<Pod>,
 }
@@ -54,6 +53,7 @@ pub(crate) struct Pod {
     pub(crate) blocked_reason: Option<String>,
     /// The replica's port for operators. If it has one, its client port denies the reconciler's calls.
     pub(crate) operator_port: Option<u16>,
+    pub(crate) has_derived_tls: bool,
 }
 
 /// The state of a pod's init container.
@@ -86,7 +86,6 @@ impl StatefulSet {
                 name,
                 survivor: text(&annotations[SURVIVOR_ANNOTATION]),
             }),
-            has_backups: metadata["annotations"][BACKUPS_ANNOTATION].is_string(),
             pods: pods.iter().map(|pod| Pod::parse(pod, revision)).collect(),
         }
     }
@@ -109,6 +108,11 @@ impl StatefulSet {
 
     pub(crate) fn is_ready(&self, name: &str) -> bool {
         self.pod(name).is_some_and(|pod| pod.is_ready)
+    }
+
+    /// Whether a replica may lack the TLS of the built-in logins. Kubernetes says so, and not a peer on the network.
+    pub(crate) fn needs_plaintext(&self) -> bool {
+        self.pods.iter().any(|pod| !pod.has_derived_tls)
     }
 
     /// Prefixes `message` with Kubernetes' reason why a pod does not start, if any.
@@ -150,6 +154,7 @@ impl Pod {
             },
             blocked_reason: blocked_reason(status),
             operator_port: operator_port(&pod["spec"]),
+            has_derived_tls: metadata["annotations"][DERIVED_TLS_ANNOTATION].is_string(),
         }
     }
 }

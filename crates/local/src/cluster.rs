@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_client::{Client, Error, Leader};
+use quorate_client::{Builder, Client, Error, Leader};
 use quorate_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -121,13 +121,22 @@ impl Cluster {
 
     /// A client of the cluster with default settings.
     pub fn client(&self) -> Result<Client, LocalError> {
-        Ok(Client::connect(self.seeds())?)
+        Ok(self.client_builder().connect()?)
+    }
+
+    /// A builder with the cluster's seeds, and its login if it is closed.
+    pub fn client_builder(&self) -> Builder {
+        let builder = Client::builder(self.seeds());
+        match self.config.login.clone() {
+            Some(login) => builder.credentials(login),
+            None => builder,
+        }
     }
 
     /// Waits until a leader responds and every running replica knows that leader.
     /// Fails as soon as a replica exits, or after `max_wait`.
     pub async fn ready(&self, max_wait: Duration) -> Result<Leader, LocalError> {
-        let client = Client::builder(self.seeds()).deadline(max_wait).connect()?;
+        let client = self.client_builder().deadline(max_wait).connect()?;
         let ready = self.wait_ready(&client, max_wait).await;
         client.close().await;
         ready

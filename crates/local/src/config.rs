@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_client::Credentials;
+use quorate_tls::{BuiltInLogin, Secrets};
+
 /// Settings of a [`Cluster`](crate::Cluster).
 #[derive(Debug, Clone)]
 #[must_use = "nothing runs before `Cluster::start`"]
@@ -11,6 +14,8 @@ pub struct ClusterConfig {
     pub(crate) replicas: usize,
     pub(crate) arguments: Vec<String>,
     pub(crate) variables: Vec<(String, String)>,
+    /// The login of the cluster's own clients.
+    pub(crate) login: Option<Credentials>,
 }
 
 impl ClusterConfig {
@@ -22,6 +27,7 @@ impl ClusterConfig {
             replicas: 3,
             arguments: Vec::new(),
             variables: Vec::new(),
+            login: None,
         }
     }
 
@@ -39,6 +45,17 @@ impl ClusterConfig {
     /// The filter of the replicas' logs.
     pub fn log(self, filter: &str) -> Self {
         self.argument("--log").argument(filter)
+    }
+
+    /// Closes the cluster with `secret`. Its clients then log in as the operator, over TLS.
+    ///
+    /// # Panics
+    /// If that is no valid secret.
+    pub fn secret(mut self, secret: &str) -> Self {
+        let secrets = Secrets::parse(secret, "the local cluster's secret").expect("a valid secret");
+        let user = BuiltInLogin::Operator.name();
+        self.login = Some(Credentials::new(user, secrets.first().password(user)));
+        self.variable("QUORATE_SECRET", secret)
     }
 
     /// Sets an environment variable of every replica.

@@ -5,13 +5,14 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use quorate_coordinator_api::{AuthError, Authorizer, Permission, call_deadline, unauthorized};
 use quorate_etcd::{Denied, Right, TokenChecker};
-use quorate_host::{BoxFuture, CertificateName};
+use quorate_host::{BoxFuture, CertificateName, ProvedLogin};
 use quorate_kv::{KV_ROOT, KvAuthError};
 use quorate_replica::Replica;
 use quorate_server::Logins;
 use quorate_tls::BuiltInLogin;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
+use tonic::codegen::http::HeaderValue;
 use tonic::metadata::MetadataMap;
 
 /// There is no notification of `auth enable`, so the task polls for it.
@@ -73,6 +74,13 @@ impl Logins for PortLogins {
             }
             Ok(login == Some(BuiltInLogin::Worker))
         })
+    }
+
+    fn token_of(&self, login: &ProvedLogin) -> Option<HeaderValue> {
+        let token = self.tokens.built_in_token(login.user, &login.password)?;
+        let mut token = HeaderValue::try_from(token).ok()?;
+        token.set_sensitive(true);
+        Some(token)
     }
 }
 

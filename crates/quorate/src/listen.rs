@@ -50,7 +50,7 @@ impl ListenAddresses {
         is_any_on_network(&self.client_addresses(config).concat())
     }
 
-    /// Whether other hosts can reach an address for clients that never uses TLS.
+    /// Whether other hosts can reach an address for clients that never requires TLS.
     pub(crate) fn is_plaintext_on_network(&self, config: &MemberConfig) -> bool {
         let [_, plaintext] = self.client_addresses(config);
         is_any_on_network(&plaintext)
@@ -88,7 +88,7 @@ impl ListenAddresses {
         }
     }
 
-    /// Those that use TLS if it is configured, and those that never do.
+    /// Those that use the files of TLS, if there are any, and those that never do.
     fn client_addresses(&self, config: &MemberConfig) -> [Vec<String>; 2] {
         if self.is_client_port_closed {
             [Vec::new(), Vec::new()]
@@ -207,7 +207,12 @@ pub(crate) async fn listen(
     let clients = open(network, Port::Clients, &clients, wildcard).await?;
     let with_tls = |listener| tls.client_listener(listener);
     let mut clients = Vec::from_iter(clients.into_iter().map(with_tls));
-    clients.extend(open(network, Port::Clients, &plaintext, wildcard).await?);
+    let plaintext = open(network, Port::Clients, &plaintext, wildcard).await?;
+    clients.extend(
+        plaintext
+            .into_iter()
+            .map(|listener| tls.listener_without_files(listener)),
+    );
     let operators = open(
         network,
         Port::Clients,

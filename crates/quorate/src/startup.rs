@@ -198,6 +198,7 @@ impl StartOptions {
         let own_config = own_member_config(&config);
         let secrets = self.secrets(&own_config)?;
         let tls = self.load_tls(&own_config, secrets.as_ref())?;
+        let tls = tls.offering_to_clients(secrets.as_ref(), &config.listed)?;
         if let Storage::Directory(path) = &storage {
             etcd_directory::reject_if_etcd_data_dir(path, &config)?;
             etcd_peers::reject_if_import_is_stale(path)?;
@@ -233,7 +234,11 @@ impl StartOptions {
                     directory,
                     peers: others.map(|listed| listed.peer_address.clone()).collect(),
                     network: tls.peer_network(Arc::clone(&self.network)),
-                    network_without_secret: tls.of_secret().is_some().then(|| Arc::clone(&self.network)),
+                    network_without_secret: tls
+                        .of_secret()
+                        .peers
+                        .is_some()
+                        .then(|| Arc::clone(&self.network)),
                     store: Arc::clone(&store),
                 };
                 (store, Some(check))

@@ -8,8 +8,8 @@ use quorate_host::{Listener, Network};
 use quorate_replica::{MemberConfig, Replica};
 use quorate_store::OpenError;
 use quorate_tls::{
-    CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, SecretTls,
-    Secrets, TlsError,
+    CertificateRules, ClientPortSettings, ClientPortTls, FileKind, ReplicaFiles, ReplicaTls, SecretPortTls,
+    SecretTls, Secrets, TlsError,
 };
 use tokio::task::JoinSet;
 
@@ -34,7 +34,23 @@ pub(crate) struct LoadedTls {
     secret: Option<SecretTls>,
     is_for_peers_only: bool,
     clients: Option<ClientPortTls>,
+    /// For the clients' addresses that have no files.
+    secret_port: Option<SecretPortTls>,
     authenticates_peers: bool,
+}
+
+/// The parts that derive from the secrets.
+pub(crate) struct DerivedTls {
+    /// `None` if the replicas use certificates with each other, or nothing.
+    pub(crate) peers: Option<SecretTls>,
+    clients: Option<SecretPortTls>,
+}
+
+impl DerivedTls {
+    pub(crate) fn replace(&self, secrets: &Secrets) -> Result<(), TlsError> {
+        self.peers.iter().try_for_each(|tls| tls.replace(secrets))?;
+        self.clients.iter().try_for_each(|tls| tls.replace(secrets))
+    }
 }
 
 impl TlsSettings {
@@ -102,6 +118,7 @@ impl TlsSettings {
             secret: secret.transpose()?,
             is_for_peers_only,
             clients: clients.transpose()?,
+            secret_port: None,
             authenticates_peers: self.replica.is_some() || secrets.is_some(),
         })
     }
@@ -121,8 +138,25 @@ impl LoadedTls {
         self.authenticates_peers
     }
 
-    pub(crate) fn of_secret(&self) -> Option<SecretTls> {
-        self.secret.clone()
+    /// Lets the clients of any address use TLS. `replicas` are those of the list.
+    pub(crate) fn offering_to_clients(
+        self,
+        secrets: Option<&Secrets>,
+        replicas: &[MemberConfig],
+    ) -> Result<Self, TlsError> {
+        let addresses = replicas.iter().map(|replica| replica.client_address.as_str());
+        let secret_port = secrets.map(|secrets| SecretPortTls::new(secrets, addresses));
+        Ok(Self {
+            secret_port: secret_port.transpose()?,
+            ..self
+        })
+    }
+
+    pub(crate) fn of_secret(&self) -> DerivedTls {
+        DerivedTls {
+            peers: self.secret.clone(),
+            clients: self.secret_port.clone(),
+        }
     }
 
     /// Call this with the store open, so that only the owner of the data directory writes to it.
@@ -150,7 +184,14 @@ impl LoadedTls {
         match (&self.clients, &self.replica) {
             (Some(tls), _) => tls.client_listener(listener),
             (None, Some(tls)) if !self.is_for_peers_only => tls.client_listener(listener),
-            _ => listener,
+            _ => self.listener_without_files(listener),
+        }
+    }
+
+    pub(crate) fn listener_without_files(&self, listener: Listener) -> Listener {
+        match &self.secret_port {
+            Some(tls) => tls.client_listener(listener),
+            None => listener,
         }
     }
 

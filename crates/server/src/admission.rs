@@ -7,7 +7,8 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use quorate_host::{BoxFuture, CertificateName};
+use http::HeaderValue;
+use quorate_host::{BoxFuture, CertificateName, ProvedLogin};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
@@ -24,6 +25,9 @@ pub trait Logins: Send + Sync + 'static {
         certificate: Option<CertificateName>,
         needs_leader: bool,
     ) -> BoxFuture<'a, Result<bool, Status>>;
+
+    /// A token for a connection that has proved `login`. `None` if its secret has just been removed.
+    fn token_of(&self, login: &ProvedLogin) -> Option<HeaderValue>;
 }
 
 #[derive(Clone)]

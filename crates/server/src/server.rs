@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::accept::{ConnectionLimits, accept, accept_with_permits};
-use crate::admission::Admission;
+use crate::admission::{Admission, Logins};
 use crate::audience::{Audience, Entrance};
 use crate::connection_end::{EndRecordingStream, classify};
 use crate::console::{Console, ConsoleSources};
@@ -129,7 +129,8 @@ impl Server {
             health::routes(replica.clone(), stopping.clone(), &program.descriptors),
         );
         let program_services: Arc<[_]> = program.services.as_slice().into();
-        let admission = environment.logins.clone().map(|logins| Admission {
+        let logins = environment.logins.clone();
+        let admission = logins.clone().map(|logins| Admission {
             logins,
             program_services: Arc::clone(&program_services),
             public_services: program.public_services.as_slice().into(),
@@ -181,6 +182,7 @@ impl Server {
                 routes: routes.clone(),
                 entrance: Some(Arc::new(entrance)),
                 http_routes,
+                logins: logins.clone(),
                 streams_max: STREAMS_PER_CONNECTION_MAX,
                 keepalive: server.options.keepalive,
                 client_tasks: server.clients.clone(),
@@ -277,6 +279,7 @@ struct ConnectionHandler {
     routes: MeteredRoutes,
     entrance: Option<Arc<Entrance>>,
     http_routes: Router,
+    logins: Option<Arc<dyn Logins>>,
     streams_max: u32,
     keepalive: Keepalive,
     client_tasks: TaskTracker,
@@ -287,7 +290,7 @@ struct ConnectionHandler {
 impl ConnectionHandler {
     async fn serve(self, stream: Stream) {
         let served = ServedConnection::new(stream.remote());
-        let (certificate_name, socket) = (stream.certificate_name(), stream.socket());
+        let (handshake, socket) = (stream.handshake().unwrap_or_default(), stream.socket());
         let detected = tokio::select! {
             detected = preface::detect_protocol(stream) => detected,
             () = self.draining.cancelled() => None,
@@ -301,7 +304,10 @@ impl ConnectionHandler {
             entrance: self.entrance.clone(),
             http_routes: self.http_routes.clone(),
             connection: served.connection(),
-            certificate_name,
+            is_encrypted: handshake.has_ended(),
+            certificate_name: handshake.certificate_name().cloned(),
+            token: (self.logins.as_ref().zip(handshake.login()))
+                .and_then(|(logins, login)| logins.token_of(login)),
             open_streams: open_streams.clone(),
             streams_max: self.streams_max as usize,
             linger: matches!(protocol, Protocol::Http2)
@@ -421,6 +427,7 @@ mod tests {
             ),
             entrance: None,
             http_routes: Router::new(),
+            logins: None,
             streams_max: 3,
             keepalive: Keepalive::default(),
             client_tasks: tasks.clone(),

@@ -12,9 +12,9 @@ use axum::response::IntoResponse;
 use futures_util::FutureExt;
 use futures_util::future::Map;
 use http::header::CONTENT_TYPE;
-use http::{Request, Response, StatusCode, Version};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
-use quorate_host::{BoxFuture, CertificateName, Connection};
+use quorate_host::{BoxFuture, CertificateName, Connection, Encrypted};
 use quorate_replica::Unavailable;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -25,6 +25,8 @@ use crate::linger::{self, Linger, LingeringBody};
 use crate::mesh;
 use crate::metrics::MeteredRoutes;
 
+const TOKEN_HEADER: HeaderName = HeaderName::from_static("token");
+
 /// Routes the requests of a connection, of either HTTP version.
 pub(crate) struct ConnectionService {
     pub(crate) routes: MeteredRoutes,
@@ -32,7 +34,10 @@ pub(crate) struct ConnectionService {
     pub(crate) entrance: Option<Arc<Entrance>>,
     pub(crate) http_routes: Router,
     pub(crate) connection: Connection,
+    pub(crate) is_encrypted: bool,
     pub(crate) certificate_name: Option<CertificateName>,
+    /// The token of the login that the handshake has proved. It is that of every request without a token of its own.
+    pub(crate) token: Option<HeaderValue>,
     /// Shared with this connection's executor.
     pub(crate) open_streams: TaskTracker,
     pub(crate) streams_max: usize,
@@ -64,6 +69,15 @@ impl ConnectionService {
         request.extensions_mut().insert(self.connection.clone());
         if let Some(name) = &self.certificate_name {
             request.extensions_mut().insert(name.clone());
+        }
+        if self.is_encrypted {
+            request.extensions_mut().insert(Encrypted);
+        }
+        if let Some(token) = &self.token {
+            request
+                .headers_mut()
+                .entry(TOKEN_HEADER)
+                .or_insert_with(|| token.clone());
         }
         if is_grpc {
             return match &self.entrance {

@@ -13,11 +13,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_host::{BoxFuture, CertificateName, Listen, Listener, Stream};
+use quorate_host::{BoxFuture, Handshake, Listen, Listener, ProvedLogin, Stream};
+use rustls::server::Acceptor;
 use rustls::{CertificateError, InvalidMessage};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::common_name;
@@ -31,17 +32,48 @@ const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 const LINGER_BYTES_MAX: usize = 64 * 1024;
 const WARN_EVERY: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
+/// The first byte of a client that starts TLS. No request of HTTP begins with it.
+const HANDSHAKE_RECORD: u8 = 0x16;
 
 type CurrentConfig = dyn Fn() -> Arc<ServerSide> + Send + Sync;
-type Accepted = Established<TlsStream<Stream>>;
+type CurrentOffer = dyn Fn(&Hello) -> Result<Offer, rustls::Error> + Send + Sync;
 /// Returns the warning for a failed handshake, if it deserves one.
 type Reason = fn(&io::Error) -> Option<String>;
 
+/// Why a handshake has failed, and its connection if that is still open.
+type Failed = (io::Error, Option<Box<Stream>>);
+
+/// What a client has dialled.
+pub(crate) struct Hello {
+    pub(crate) host: Option<String>,
+    pub(crate) local: Option<IpAddr>,
+}
+
+/// The configuration for one client.
+#[derive(Clone)]
+pub(crate) struct Offer {
+    pub(crate) side: Arc<ServerSide>,
+    /// The login that a client's certificate proves. Its name then means nothing, because the client has chosen it.
+    pub(crate) login: Option<Arc<ProvedLogin>>,
+}
+
+impl From<Arc<ServerSide>> for Offer {
+    fn from(side: Arc<ServerSide>) -> Self {
+        Self { side, login: None }
+    }
+}
+
 pub(crate) struct TlsListener {
     inner: Listener,
-    config: Arc<CurrentConfig>,
+    acceptor: TlsAcceptor,
+}
+
+#[derive(Clone)]
+struct TlsAcceptor {
+    offer: Arc<CurrentOffer>,
     rules: LoadedRules,
     failures: Arc<FailureLog>,
+    allows_plaintext: bool,
 }
 
 /// Rate-limits warnings about failed handshakes.
@@ -53,21 +85,28 @@ struct FailureLog {
 
 impl TlsListener {
     pub(crate) fn listener(inner: Listener, rules: LoadedRules, config: Box<CurrentConfig>) -> Listener {
-        Self::with_reasons(inner, rules, config, warning_reason)
+        let offer = Box::new(move |_: &Hello| Ok(config().into()));
+        Listener::new(Self::offering(inner, rules, offer, warning_reason))
     }
 
-    pub(crate) fn with_reasons(
+    pub(crate) fn offering(
         inner: Listener,
         rules: LoadedRules,
-        config: Box<CurrentConfig>,
+        offer: Box<CurrentOffer>,
         reason: Reason,
-    ) -> Listener {
-        Listener::new(Self {
-            inner,
-            config: config.into(),
+    ) -> Self {
+        let acceptor = TlsAcceptor {
+            offer: offer.into(),
             rules,
             failures: Arc::new(FailureLog::new(reason)),
-        })
+            allows_plaintext: false,
+        };
+        Self { inner, acceptor }
+    }
+
+    pub(crate) fn allowing_plaintext(mut self) -> Self {
+        self.acceptor.allows_plaintext = true;
+        self
     }
 }
 
@@ -76,16 +115,10 @@ impl Listen for TlsListener {
         Box::pin(async move {
             let stream = self.inner.accept().await?;
             let (from, socket) = (stream.remote(), stream.socket());
-            let name = CertificateName::default();
-            let pending = handshake(
-                Arc::clone(&self.config),
-                self.rules.clone(),
-                stream,
-                name.clone(),
-                Arc::clone(&self.failures),
-            );
+            let handshake = Handshake::default();
+            let pending = self.acceptor.clone().accept(stream, handshake.clone());
             let accepted = Stream::new(AcceptedStream::Handshaking(Box::pin(pending)));
-            let accepted = accepted.with_certificate_name(name).with_socket(socket);
+            let accepted = accepted.with_handshake(handshake).with_socket(socket);
             Ok(match from {
                 Some(from) => accepted.coming_from(from),
                 None => accepted,
@@ -98,37 +131,55 @@ impl Listen for TlsListener {
     }
 }
 
-async fn handshake(
-    config: Arc<CurrentConfig>,
-    rules: LoadedRules,
-    stream: Stream,
-    name: CertificateName,
-    failures: Arc<FailureLog>,
-) -> io::Result<Accepted> {
-    let (from, changes) = (stream.remote(), rules.changes());
-    let acceptor = TlsAcceptor::from(Arc::clone(&config().config));
-    let accepting = async {
-        rules.refresh().await;
-        acceptor.accept(stream).into_fallible().await
-    };
-    match timeout(HANDSHAKE_TIMEOUT, accepting).await {
-        Ok(Ok(stream)) => {
-            // After a successful handshake, rustls has a chain only if the client CA verified it.
-            let chain = stream.get_ref().1.peer_certificates();
-            if let Some(verified) = chain.and_then(|chain| common_name(chain.first()?)) {
-                name.set(verified);
+impl TlsAcceptor {
+    async fn accept(self, mut stream: Stream, handshake: Handshake) -> io::Result<Stream> {
+        if self.allows_plaintext {
+            let first = stream.read_u8().await?;
+            stream.unread(&[first]);
+            if first != HANDSHAKE_RECORD {
+                return Ok(stream);
             }
-            let revocation = revocation(chain, changes, move |leaf, rest, at| {
-                config().verifier.verify_client_cert(leaf, rest, at).map(drop)
-            });
-            Ok(Established::new(stream, revocation))
         }
-        Ok(Err((error, stream))) => {
-            failures.record(from, &error);
-            let _ = timeout(LINGER_TIMEOUT, close_gracefully(stream)).await;
-            Err(error)
+        let (from, changes) = (stream.remote(), self.rules.changes());
+        let (stream, hello, login) = match timeout(HANDSHAKE_TIMEOUT, self.shake_hands(stream)).await? {
+            Ok(established) => established,
+            Err((error, stream)) => {
+                self.failures.record(from, &error);
+                if let Some(stream) = stream {
+                    let _ = timeout(LINGER_TIMEOUT, close_gracefully(*stream)).await;
+                }
+                return Err(error);
+            }
+        };
+        // After a successful handshake, rustls has a chain only if the client CA verified it.
+        let chain = stream.get_ref().1.peer_certificates();
+        match (chain.and_then(<[_]>::first), login) {
+            (Some(_), Some(login)) => handshake.end_with_login(login),
+            (leaf, _) => handshake.end(leaf.and_then(|leaf| common_name(leaf))),
         }
-        Err(_) => Err(io::ErrorKind::TimedOut.into()),
+        let revocation = revocation(chain, changes, move |leaf, rest, at| {
+            let side = (self.offer)(&hello)?.side;
+            side.verifier.verify_client_cert(leaf, rest, at).map(drop)
+        });
+        Ok(Stream::new(Established::new(stream, revocation)))
+    }
+
+    async fn shake_hands(
+        &self,
+        stream: Stream,
+    ) -> Result<(TlsStream<Stream>, Hello, Option<Arc<ProvedLogin>>), Failed> {
+        self.rules.refresh().await;
+        let local = stream.local_ip();
+        let mut reading = LazyConfigAcceptor::new(Acceptor::default(), stream);
+        let start = (&mut reading)
+            .await
+            .map_err(|error| (error, reading.take_io().map(Box::new)))?;
+        let host = start.client_hello().server_name().map(str::to_owned);
+        let hello = Hello { host, local };
+        let Offer { side, login } = (self.offer)(&hello).map_err(|error| (io::Error::other(error), None))?;
+        let established = start.into_stream(Arc::clone(&side.config)).into_fallible().await;
+        let stream = established.map_err(|(error, stream)| (error, Some(Box::new(stream))))?;
+        Ok((stream, hello, login))
     }
 }
 
@@ -148,16 +199,16 @@ async fn close_gracefully(mut stream: Stream) -> io::Result<()> {
 }
 
 enum AcceptedStream {
-    Handshaking(BoxFuture<'static, io::Result<Accepted>>),
-    Established(Box<Accepted>),
+    Handshaking(BoxFuture<'static, io::Result<Stream>>),
+    Established(Stream),
     Failed,
 }
 
 impl AcceptedStream {
-    fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Accepted>>> {
+    fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Stream>>> {
         if let Self::Handshaking(pending) = self {
             match ready!(pending.as_mut().poll(cx)) {
-                Ok(stream) => *self = Self::Established(Box::new(stream)),
+                Ok(stream) => *self = Self::Established(stream),
                 Err(error) => {
                     *self = Self::Failed;
                     return Poll::Ready(Err(error));
@@ -165,7 +216,7 @@ impl AcceptedStream {
             }
         }
         Poll::Ready(match self {
-            Self::Established(stream) => Ok(Pin::new(&mut **stream)),
+            Self::Established(stream) => Ok(Pin::new(stream)),
             Self::Handshaking(_) | Self::Failed => Err(io::ErrorKind::NotConnected.into()),
         })
     }
@@ -253,7 +304,7 @@ impl AsyncWrite for AcceptedStream {
     /// Before the handshake completes, no application data was sent, so no graceful shutdown is needed.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Self::Established(stream) => Pin::new(&mut **stream).poll_shutdown(cx),
+            Self::Established(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Handshaking(_) | Self::Failed => {
                 *self = Self::Failed;
                 Poll::Ready(Ok(()))

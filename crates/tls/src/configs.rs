@@ -7,7 +7,7 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoClientAuth, NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{ClientCertVerifierBuilder, NoClientAuth, NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig, SupportedProtocolVersion};
@@ -21,6 +21,7 @@ use crate::verifier::Verifier;
 
 /// The ALPN id of HTTP/2. gRPC clients in other languages require it to be negotiated.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
+pub(crate) const CLIENT_PROTOCOLS: &[&[u8]] = &[ALPN_H2, b"http/1.1", b"http/1.0"];
 
 /// A configuration with its verifier, which also checks the established connections.
 pub(crate) struct Side<C, V: ?Sized> {
@@ -120,8 +121,29 @@ pub(crate) fn client_verifier(
     ca: &PemFile,
     rules: LoadedRules,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    build_client_verifier(ca, rules, |builder| builder)
+}
+
+/// Also admits a client that presents no certificate.
+pub(crate) fn optional_client_verifier(ca: &PemFile) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    build_client_verifier(
+        ca,
+        LoadedRules::default(),
+        ClientCertVerifierBuilder::allow_unauthenticated,
+    )
+}
+
+fn build_client_verifier(
+    ca: &PemFile,
+    rules: LoadedRules,
+    configure: fn(ClientCertVerifierBuilder) -> ClientCertVerifierBuilder,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let roots = load_roots(ca)?;
-    let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
+    let webpki = configure(WebPkiClientVerifier::builder_with_provider(
+        Arc::clone(&roots),
+        provider(),
+    ))
+    .build();
     Ok(Arc::new(Verifier {
         webpki: webpki.map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))?,
         roots,
@@ -158,13 +180,18 @@ pub(crate) fn client_port_config(
     } else {
         vec![&TLS13]
     };
-    let protocols = [ALPN_H2, b"http/1.1", b"http/1.0"];
-    server_config(identity, clients, Arc::new(provider), &versions, &protocols)
-        .map_err(|error| cert.unusable(error))
+    server_config(
+        &identity.key,
+        clients,
+        Arc::new(provider),
+        &versions,
+        CLIENT_PROTOCOLS,
+    )
+    .map_err(|error| cert.unusable(error))
 }
 
 pub(crate) fn server_config(
-    identity: &Identity,
+    identity: &Arc<CertifiedKey>,
     clients: Arc<dyn ClientCertVerifier>,
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
@@ -173,7 +200,7 @@ pub(crate) fn server_config(
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)?
         .with_client_cert_verifier(Arc::clone(&clients))
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))));
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(identity))));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     // Disable resumption, which would skip verification. TLS 1.2 tickets are off by default.
     config.session_storage = Arc::new(NoServerSessionStorage {});

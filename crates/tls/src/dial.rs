@@ -32,7 +32,7 @@ pub(crate) struct TlsNetwork {
     config: Arc<CurrentConfig>,
     rules: LoadedRules,
     /// The host that every server's certificate must name, in place of the dialled one.
-    expected_host: Option<&'static str>,
+    expected_host: Option<String>,
     explain: Explain,
     /// Set only for a replica's network, which can listen and which logs failed handshakes.
     wrap_listener: Option<WrapListener>,
@@ -62,7 +62,7 @@ impl TlsNetwork {
         Self { rules, ..self }
     }
 
-    pub(crate) fn expecting_host(self, host: &'static str) -> Self {
+    pub(crate) fn expecting_host(self, host: String) -> Self {
         let expected_host = Some(host);
         Self {
             expected_host,
@@ -75,7 +75,7 @@ impl TlsNetwork {
     }
 
     async fn connect(&self, dialled: &str, name: &str) -> io::Result<Stream> {
-        let host = server_name(self.expected_host.unwrap_or_else(|| host_of(name)))
+        let host = server_name(self.expected_host.as_deref().unwrap_or_else(|| host_of(name)))
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} has no host")))?;
         let stream = self.inner.dial(dialled).await?;
         let socket = stream.socket();

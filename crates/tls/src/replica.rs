@@ -190,7 +190,7 @@ fn build_unauthenticated(now: UnixTime) -> Result<Configs, TlsError> {
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
         outgoing: client_config(servers, None, &[&TLS13], &[]).map_err(unusable)?,
-        peer_port: server_config(&identity, Arc::new(NoClientAuth), provider(), &[&TLS13], &[])
+        peer_port: server_config(&identity.key, Arc::new(NoClientAuth), provider(), &[&TLS13], &[])
             .map_err(unusable)?,
         client_port: client_port_config(&cert, &identity, None, &LoadedRules::default(), None)?,
         info: identity.info,
@@ -221,7 +221,7 @@ fn build(
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
         outgoing: client_config(servers, Some(&dial_identity), &[&TLS13], &[]).map_err(unusable)?,
-        peer_port: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
+        peer_port: server_config(&identity.key, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
         client_port: client_port_config(cert, &identity, find(FileKind::ClientCa), &rules.clients, None)?,
         rules: rules.clone(),
         info: identity.info,

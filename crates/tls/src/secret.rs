@@ -25,6 +25,7 @@ const PLACEHOLDER_WORDS: [&str; 7] = [
     "replace",
     "secret",
 ];
+const RANDOM_CHARS_MIN: usize = 24;
 const DISTINCT_CHARS_MIN: usize = 6;
 const HKDF_SALT: &[u8] = b"quorate cluster secret";
 
@@ -138,6 +139,13 @@ impl Secrets {
         &self.0[0]
     }
 
+    /// Whether the last secret is only the start of one of `whole`.
+    #[must_use]
+    pub fn is_truncation_of(&self, whole: &Self) -> bool {
+        let last = &self.0[self.0.len() - 1];
+        !whole.0.contains(last) && whole.iter().any(|secret| secret.0.starts_with(&last.0))
+    }
+
     /// All secrets that are accepted, starting with the first.
     pub fn iter(&self) -> impl Iterator<Item = &Secret> {
         self.0.iter()
@@ -151,12 +159,25 @@ fn mistaken_for_secret(word: &str) -> Option<&'static str> {
     if word.contains('/') && (is_rooted || !word.contains(char::is_uppercase)) {
         return Some("a path");
     }
-    let lowercase = word.to_lowercase();
+    if word.split(|c: char| !c.is_ascii_alphanumeric()).any(is_random) {
+        return None;
+    }
     let is_unexpanded = word.starts_with(['$', '<', '{']) && word.ends_with([')', '>', '}']);
-    let is_placeholder = is_unexpanded
-        || PLACEHOLDER_WORDS.iter().any(|known| lowercase.contains(known))
-        || BTreeSet::from_iter(word.chars()).len() < DISTINCT_CHARS_MIN;
-    is_placeholder.then_some("a placeholder")
+    (is_unexpanded || has_placeholder_word(word) || is_monotonous(word)).then_some("a placeholder")
+}
+
+/// Whether `part` can be the random part of a secret with a label, as in `quorate-` and 32 hexadecimal digits.
+fn is_random(part: &str) -> bool {
+    part.len() >= RANDOM_CHARS_MIN && !has_placeholder_word(part) && !is_monotonous(part)
+}
+
+fn has_placeholder_word(text: &str) -> bool {
+    let lowercase = text.to_lowercase();
+    PLACEHOLDER_WORDS.iter().any(|known| lowercase.contains(known))
+}
+
+fn is_monotonous(text: &str) -> bool {
+    BTreeSet::from_iter(text.chars()).len() < DISTINCT_CHARS_MIN
 }
 
 /// Whether the user has given a secret, a built-in password or a whole login where a file's name belongs.
@@ -207,6 +228,18 @@ mod tests {
     }
 
     #[test]
+    fn a_list_that_is_cut_within_a_secret_is_a_truncation() {
+        let whole = secrets(&format!("{OLD} {NEW}abc"));
+        for (text, want) in [
+            (format!("{OLD} {NEW}a"), true),
+            (format!("{NEW}abc"), false),
+            (format!("{NEW}x"), false),
+        ] {
+            assert_eq!(secrets(&text).is_truncation_of(&whole), want, "{text}");
+        }
+    }
+
+    #[test]
     fn generated_secrets_are_valid_and_differ() {
         let generate = || secrets(&Secret::generate_text().unwrap());
         assert_ne!(generate(), generate());
@@ -235,6 +268,8 @@ mod tests {
         for text in [
             "/k3Zp0u/9vWm+Qx1aT7cLr4sHn8yBe2dJf6gUi5oXw0=",
             "_k3Zp0u-9vWm-Qx1aT7cLr4sHn8yBe2dJf6gUi5oXw0",
+            "quorate-6f1c2a9e7b3d4e58a0c491d27e5b8f36",
+            "secret_k3Zp0u9vWmQx1aT7cLr4sHn8yBe2",
             "6f1c2a9e-7b3d-4e58-a0c4-91d27e5b8f36",
             "$ie7Ahx{oo/Ng2eiy>ae9Phoh^z0Eeth4",
         ] {

@@ -1,22 +1,19 @@
 //! Mutual TLS between replicas that share a secret.
 //!
-//! Each secret yields the key of a CA. At its start, and when its secrets change, a replica signs a new certificate with the CA of its first secret,
-//! and trusts the CAs of all. Nothing is stored. A secret's holder can sign any certificate, so host names and dates
-//! would prove nothing: every certificate has the same name, and is always valid.
+//! Each secret yields the key of a CA. At its start, and when its secrets change, a replica signs a new certificate with
+//! the CA of its first secret, and trusts the CAs of all. A secret's holder can sign any certificate, so host names
+//! would prove nothing, and every certificate has the same.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use quorate_host::Network;
-use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    PKCS_ED25519, date_time_ymd,
-};
+use quorate_host::{Listener, Network};
+use rcgen::{ExtendedKeyUsagePurpose, KeyPair, PKCS_ED25519};
 use rustls::version::TLS13;
 
-use crate::accept::{TlsListener, warning_reason};
+use crate::accept::{Hello, TlsListener, warning_reason};
+use crate::authority::{self, Authority, always_valid, cannot_derive, derived_file};
 use crate::configs::{
     ClientSide, ServerSide, client_config, client_verifier, load_identity_at, server_config, server_verifier,
 };
@@ -33,8 +30,6 @@ const CA_KEY_LABEL: &str = "peer CA";
 const REPLICA_HOST: &str = "replica.quorate.invalid";
 /// What precedes the seed of an Ed25519 key in PKCS#8 (RFC 8410, section 7).
 const ED25519_PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-/// Stands in for a file's path in errors.
-const ORIGIN: &str = "(derived from the secret)";
 
 /// The TLS configuration that a replica derives from the cluster's secrets. Clones share it.
 #[derive(Clone)]
@@ -51,18 +46,14 @@ struct Sides {
 
 impl Sides {
     fn new(secrets: &Secrets) -> Result<Self, TlsError> {
-        let [cert, key, ca] = issue(secrets).map_err(|error| TlsError::Unusable {
-            file: FileKind::Certificate,
-            path: ORIGIN.into(),
-            cause: Box::new(rustls::Error::General(error.to_string())),
-        })?;
+        let [cert, key, ca] = issue(secrets).map_err(cannot_derive)?;
         let identity = load_identity_at(&cert, &key, None)?;
         let servers = server_verifier(&ca, LoadedRules::default())?;
         let clients = client_verifier(&ca, LoadedRules::default())?;
         let unusable = |error| cert.unusable(error);
         Ok(Self {
             outgoing: client_config(servers, Some(&identity), &[&TLS13], &[]).map_err(unusable)?,
-            incoming: server_config(&identity, clients, provider(), &[&TLS13], &[]).map_err(unusable)?,
+            incoming: server_config(&identity.key, clients, provider(), &[&TLS13], &[]).map_err(unusable)?,
         })
     }
 }
@@ -92,18 +83,15 @@ impl SecretTls {
             Box::new(move || Arc::clone(&dialling.load().outgoing)),
             Some(Box::new(move |listener| {
                 let sides = Arc::clone(&accepting.sides);
-                TlsListener::with_reasons(
-                    listener,
-                    accepting.rules.clone(),
-                    Box::new(move || Arc::clone(&sides.load().incoming)),
-                    rejection_reason,
-                )
+                let offer = Box::new(move |_: &Hello| Ok(Arc::clone(&sides.load().incoming).into()));
+                let rules = accepting.rules.clone();
+                Listener::new(TlsListener::offering(listener, rules, offer, rejection_reason))
             })),
         );
         Arc::new(
             network
                 .refreshing(self.rules.clone())
-                .expecting_host(REPLICA_HOST)
+                .expecting_host(REPLICA_HOST.to_owned())
                 .explaining(explain_dial_error),
         )
     }
@@ -134,30 +122,18 @@ fn issue(secrets: &Secrets) -> Result<[PemFile; 3], rcgen::Error> {
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
     let cert = params.signed_by(&key, &authorities[0])?;
-    let file = |kind, pem: String| PemFile::new(kind, Path::new(ORIGIN), pem.into_bytes());
     Ok([
-        file(FileKind::Certificate, cert.pem()),
-        file(FileKind::Key, key.serialize_pem()),
-        file(FileKind::Ca, authorities.iter().map(|ca| ca.pem()).collect()),
+        derived_file(FileKind::Certificate, cert.pem()),
+        derived_file(FileKind::Key, key.serialize_pem()),
+        derived_file(FileKind::Ca, authorities.iter().map(|ca| ca.pem()).collect()),
     ])
 }
 
-fn authority(secret: &Secret) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
+fn authority(secret: &Secret) -> Result<Authority, rcgen::Error> {
     let der = [ED25519_PKCS8_PREFIX, &secret.key(CA_KEY_LABEL)].concat();
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ED25519)?;
-    // With a name of its own, another secret's CA is reported as unknown, and not as a bad signature.
     let id = base16ct::lower::encode_string(&key.public_key_raw()[..8]);
-    let mut params = always_valid(&format!("Quorate cluster {id}"), Vec::new())?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, key)
-}
-
-fn always_valid(name: &str, hosts: Vec<String>) -> Result<CertificateParams, rcgen::Error> {
-    let mut params = CertificateParams::new(hosts)?;
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.not_before = date_time_ymd(1970, 1, 1);
-    params.not_after = date_time_ymd(9999, 12, 31);
-    Ok(params)
+    authority::authority(&format!("Quorate cluster {id}"), key)
 }
 
 #[cfg(test)]

@@ -90,6 +90,10 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
 }
 
 impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
+    fn client_auth_mandatory(&self) -> bool {
+        self.webpki.client_auth_mandatory()
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.webpki.root_hint_subjects()
     }

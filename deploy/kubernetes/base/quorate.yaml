@@ -140,7 +140,7 @@ spec:
   selector:
     app.kubernetes.io/name: quorate
   ports:
-    - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
+    - {name: clients, port: 2379, targetPort: clients}
 ---
 # One replica's address, which outlasts its pod. After a drain, DNS caches can still have the old address of every pod.
 apiVersion: v1
@@ -157,7 +157,7 @@ spec:
     app.kubernetes.io/name: quorate
     statefulset.kubernetes.io/pod-name: quorate-0
   ports:
-    - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
+    - {name: clients, port: 2379, targetPort: clients}
 ---
 # One replica's address, which outlasts its pod. After a drain, DNS caches can still have the old address of every pod.
 apiVersion: v1
@@ -174,7 +174,7 @@ spec:
     app.kubernetes.io/name: quorate
     statefulset.kubernetes.io/pod-name: quorate-1
   ports:
-    - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
+    - {name: clients, port: 2379, targetPort: clients}
 ---
 # One replica's address, which outlasts its pod. After a drain, DNS caches can still have the old address of every pod.
 apiVersion: v1
@@ -191,7 +191,7 @@ spec:
     app.kubernetes.io/name: quorate
     statefulset.kubernetes.io/pod-name: quorate-2
   ports:
-    - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
+    - {name: clients, port: 2379, targetPort: clients}
 ---
 # Makes the members match the StatefulSet's size, and replaces its outdated pods.
 apiVersion: apps/v1
@@ -296,6 +296,7 @@ spec:
         prometheus.io/path: /metrics
         prometheus.io/port: "9091"
         prometheus.io/scrape: "true"
+        quorate/derived-tls: "true"
     spec:
       serviceAccountName: quorate
       automountServiceAccountToken: false

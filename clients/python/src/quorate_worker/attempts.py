@@ -104,7 +104,10 @@ class Attempts:
 
     async def _begin(self) -> tuple[Route, Headers]:
         while True:
-            route = await self._topology.wait_for_leader()
+            try:
+                route = await self._topology.wait_for_leader()
+            except AioRpcError as denial:
+                raise self._rejected(denial) from None
             target = to_node(route.node_id)
             if not self._token:
                 return route, (target,)
@@ -140,7 +143,7 @@ class Attempts:
         return not reason_of(error) and (
             code in (StatusCode.UNAVAILABLE, StatusCode.RESOURCE_EXHAUSTED)
             or (code == StatusCode.FAILED_PRECONDITION and bool(trailer(error, "leader-id")))
-            or (code == StatusCode.UNAUTHENTICATED and self._token is not None)
+            or (code == StatusCode.UNAUTHENTICATED and (self._token is not None or self._topology.logs_in_by_handshake))
         )
 
     def _rejected(self, error: AioRpcError) -> AioRpcError:
@@ -155,6 +158,9 @@ class Attempts:
         if error:
             self._last_error = f": {error.details()}"
             self.needs_login |= error.code() == StatusCode.UNAUTHENTICATED
+            if error.code() == StatusCode.UNAUTHENTICATED and self._topology.logs_in_by_handshake:
+                # The leader has revoked this connection's password. The next connection rereads the file.
+                failed.connection.disconnect()
             node_id, term = (int(trailer(error, name) or 0) for name in ("leader-id", "leader-term"))
             self._topology.follow(LeaderHint(node_id=node_id, address=trailer(error, "leader-address"), term=term))
         if failed.is_detour:

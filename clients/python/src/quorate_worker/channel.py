@@ -1,6 +1,7 @@
 """A gRPC channel that sends each call to the leader."""
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Self
 
@@ -8,14 +9,17 @@ import grpc
 
 from .attempts import Attempt, Attempts, Headers
 from .call import Accepted, Call, time_until
-from .config import Login, Tls, read_environment
+from .config import BUILT_IN_LOGINS, Login, Tls, read_environment
 from .dial import Options
 from .fork import warn_of_forks
 from .login import Token
+from .password_tls import PasswordTls
 from .request_ids import BUILT_IN, HEADER, Slots
-from .seeds import parse_seeds
+from .seeds import asks_for_plaintext, parse_seeds
 from .topology import Route, Topology
 from .writes import Writes
+
+log = logging.getLogger(__name__)
 
 
 class LeaderChannel(grpc.aio.Channel):
@@ -38,8 +42,14 @@ class LeaderChannel(grpc.aio.Channel):
         request_ids: bool = False,
         options: Options = (),
     ) -> None:
-        self._token = Token(login) if login else None
-        self._topology = Topology(parse_seeds(seeds, has_tls=tls is not None), tls, options)
+        transport: Tls | PasswordTls | None = tls
+        if login and login.user in BUILT_IN_LOGINS and not tls:
+            if asks_for_plaintext(seeds):
+                log.warning("a seed has http://, so the password travels in the clear")
+            else:
+                transport = PasswordTls(login)
+        self._token = Token(login) if login and not isinstance(transport, PasswordTls) else None
+        self._topology = Topology(parse_seeds(seeds, has_tls=transport is not None), transport, options)
         self._renewing = asyncio.create_task(self._token.keep_fresh(self._topology)) if self._token else None
         self._slots = Slots() if request_ids else None
         self._writes = Writes(self._topology, self._token)

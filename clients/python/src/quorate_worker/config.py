@@ -8,6 +8,7 @@ from pathlib import Path
 
 import grpc
 
+BUILT_IN_LOGINS = ("quorate-worker", "quorate-operator")
 # A secret, a built-in password or a whole login, in letters and digits or in base64.
 MISPLACED_PASSWORD = re.compile(r"(^|:|\s)([0-9A-Za-z]{32,}|[0-9A-Za-z+/]{32,}=+)\s*$")
 
@@ -34,6 +35,9 @@ class Tls:
 class Login:
     """A user with a password, or with a file that a channel follows once the cluster accepts its new password.
 
+    A built-in login such as `quorate-worker` derives its TLS from the password, unless the channel has `tls` or a seed
+    has http://.
+
     If a channel with a file has logged in before and its password is rejected, its calls and workers wait for the
     right one.
     """
@@ -53,6 +57,14 @@ class Login:
         if self.password_file:
             return read_text(self.password_file).rstrip("\r\n")
         return self.password
+
+    def _rejection(self) -> str:
+        """Says that the cluster does not accept the password, and what to do."""
+        remedy = "a stored user needs its current password, and authentication must be on"
+        if self.user in BUILT_IN_LOGINS:
+            command = f"quorate secret password {self.user.removeprefix('quorate-')}"
+            remedy = f"use what `{command}` prints for this cluster's secret"
+        return f"cannot log in as {self.user!r}: wrong user name or password; {remedy}"
 
 
 def read_text(path: str | Path) -> str:

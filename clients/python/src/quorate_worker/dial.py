@@ -15,6 +15,7 @@ from quorate.v1.path_pb2_grpc import PathsStub
 from .config import Tls
 from .errors import if_closed_raise
 from .headers import dialled, of_process, to_node
+from .password_tls import PasswordTls, explain
 
 # An attempt gets as long as gRPC gives it. Others start meanwhile, because TCP resends ever more rarely, and a name
 # may have a new address.
@@ -82,7 +83,7 @@ class Connection:
 
 
 class Dialer:
-    def __init__(self, address: str, tls: Tls | None, options: Options) -> None:
+    def __init__(self, address: str, tls: Tls | PasswordTls | None, options: Options) -> None:
         self.address, self._tls, self._options = address, tls, options
         # A proxy in the environment may be meant only for the web, so attempts alternate until one succeeds.
         self.direct = False
@@ -106,6 +107,10 @@ class Dialer:
                     connection.address, connection.direct = self.address, self.direct
                     return connection
             raise TimeoutError
+        except grpc.aio.AioRpcError as error:
+            if isinstance(self._tls, PasswordTls):
+                raise ConnectionError(explain(error.details() or error.code().name)) from None
+            raise
         finally:
             for attempt, (channel, _) in attempts.items():
                 attempt.cancel()
@@ -120,6 +125,10 @@ class Dialer:
             "grpc.use_local_subchannel_pool": 1,
         }
         options = [*self._options, *(option for option in defaults.items() if option[0] not in given)]
+        if isinstance(self._tls, PasswordTls):
+            ca = self._tls.current_ca()
+            options.insert(0, ("grpc.ssl_target_name_override", ca.host))
+            return grpc.aio.secure_channel(self.address, ca.credentials(), options)
         if self._tls:
             return grpc.aio.secure_channel(self.address, self._tls.credentials(), options)
         return grpc.aio.insecure_channel(self.address, options)

@@ -1,4 +1,4 @@
-"""The login token that all calls of a channel share."""
+"""The login token that all calls of a channel share, unless its TLS handshakes log it in."""
 
 import asyncio
 import contextlib
@@ -10,14 +10,13 @@ from grpc import StatusCode
 from quorate_login.login_pb2 import AuthenticateRequest, AuthenticateResponse
 
 from . import timers
-from .config import Login
+from .config import BUILT_IN_LOGINS, Login
 from .errors import rpc_error
 from .topology import Topology
 from .waiting import jitter
 
 log = logging.getLogger(__name__)
 RENEWALS_PER_TTL = 3
-BUILT_IN_LOGINS = ("quorate-worker", "quorate-operator")
 
 
 class Token:
@@ -59,10 +58,7 @@ class Token:
         # Without a file, only a restart can give the program another password.
         may_wait = self._has_logged_in and self._login.password_file
         code = StatusCode.UNAVAILABLE if may_wait else StatusCode.UNAUTHENTICATED
-        user, remedy = self._login.user, "a stored user needs its current password, and authentication must be on"
-        if user in BUILT_IN_LOGINS:
-            remedy = f"use what `quorate secret password {user.removeprefix('quorate-')}` prints for this cluster's secret"
-        raise rpc_error(code, "not-executed", f"cannot log in as {user!r}: wrong user name or password; {remedy}")
+        raise rpc_error(code, "not-executed", self._login._rejection())
 
     async def _request_token(self, channel: grpc.aio.Channel, password: str) -> str:
         authenticate = channel.unary_unary(

@@ -81,6 +81,8 @@ class RouteTable:
     async def _attempt(self) -> str:
         """Reads from the next replica, and returns or raises why that ended."""
         if not (replica := self._topology.replica_after(self._node_id)):
+            if denial := self._topology.denial():
+                raise denial
             return self._topology.describe()
         self._node_id, channel = replica
         token = self._token.value if self._token else ""

@@ -15,6 +15,10 @@ def parse_seeds(seeds: str | Sequence[str], has_tls: bool = False) -> list[str]:
     return [_parse_seed(entry, has_tls) for entry in entries]
 
 
+def asks_for_plaintext(seeds: str | Sequence[str]) -> bool:
+    return "http://" in (seeds if isinstance(seeds, str) else ",".join(seeds)).lower()
+
+
 def _parse_seed(entry: str, has_tls: bool) -> str:
     malformed = ValueError(f"the seed {entry!r} is not HOST, HOST:PORT or [IPV6]:PORT")
     address = entry.removesuffix("/")

@@ -17,9 +17,10 @@ from quorate.v1.error_pb2 import LeaderHint
 from . import timers
 from .config import Tls
 from .dial import Connection, Dialer, Options
-from .errors import if_closed_raise, leader_changed
+from .errors import if_closed_raise, leader_changed, rpc_error
 from .hurry import Hurry
 from .pace import Pace
+from .password_tls import UNKNOWN_PASSWORD, PasswordTls
 from .path_search import Found, PathSearch
 from .redial import Redialer
 from .seed_vote import SeedVote
@@ -104,7 +105,7 @@ class Replica:
 
 
 class Topology:
-    def __init__(self, seeds: Sequence[str], tls: Tls | None, options: Options) -> None:
+    def __init__(self, seeds: Sequence[str], tls: Tls | PasswordTls | None, options: Options) -> None:
         self.route: Route | None = None
         self.closed = False
         # Set and replaced when one of the above changes.
@@ -142,11 +143,30 @@ class Topology:
         while not self.route:
             if self.closed:
                 raise grpc.aio.UsageError("the channel is closed")
+            if denial := self.denial():
+                raise denial
             changed = await wait_at_most(self.changed, WARNING_SECONDS)
             if not changed and time.monotonic() >= self._warned_at + WARNING_SECONDS:
                 self._warned_at = time.monotonic()
                 log.warning("no leader is reachable (%s)", self.describe())
         return self.route
+
+    @property
+    def logs_in_by_handshake(self) -> bool:
+        return isinstance(self._tls, PasswordTls)
+
+    def denial(self) -> grpc.aio.AioRpcError | None:
+        """The error of all calls while no replica responds, and most seeds do not know the password.
+
+        A channel that has logged in before waits for its file to get the right password instead.
+        """
+        if not isinstance(self._tls, PasswordTls) or (self._tls.login.password_file and self._cluster_id):
+            return None
+        refusals = [self._replicas[seed].state == UNKNOWN_PASSWORD for seed in set(self._seeds)]
+        if self.connections() or sum(refusals) <= len(refusals) // 2:
+            return None
+        hint = "If the replicas have certificates of their own, give the client their CA"
+        return rpc_error(grpc.StatusCode.UNAUTHENTICATED, "not-executed", f"{self._tls.login._rejection()}. {hint}")
 
     def replica_after(self, node_id: int) -> tuple[int, grpc.aio.Channel] | None:
         """The responding replica that follows this node, or a random one for node 0."""
@@ -302,6 +322,8 @@ class Topology:
     def _on_failure(self, address: str, replica: Replica, why: str) -> None:
         replica.state = why
         self._vote.record(address, b"")
+        if self.denial():
+            self._set_route(None)
 
     async def _watch(self, connection: Connection, replica: Replica) -> None:
         report = connection.first_report

@@ -52,15 +52,25 @@ impl QuorateCluster {
         program: &Path,
         replicas: usize,
         profile: Option<&str>,
+        is_closed: bool,
         directory: &Path,
     ) -> Result<Self, BenchError> {
         let mut config = ClusterConfig::new(program, directory.join(SYSTEM_NAME)).replicas(replicas);
         if let Some(profile) = profile {
             config = config.profile(profile);
         }
+        if is_closed {
+            let secret = quorate_tls::Secret::generate_text();
+            config = config.secret(&secret.map_err(|cause| BenchError::io("create a secret", cause))?);
+        }
         let cluster = Cluster::start(config).await?;
         cluster.ready(START_TIMEOUT).await?;
-        let connect = || Client::connect(cluster.seeds()).map_err(BenchError::call("connect to the cluster"));
+        let connect = || {
+            cluster
+                .client_builder()
+                .connect()
+                .map_err(BenchError::call("connect to the cluster"))
+        };
         let (control, measured_client) = (connect()?.with_deadline(CONTROL_TIMEOUT), connect()?);
         create_database(&control, DATABASE).await?;
         Ok(Self {

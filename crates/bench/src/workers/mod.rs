@@ -62,8 +62,9 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
     options.check()?;
     let data_dir = DataDir::new(None)?;
     let load_before = host_stats::load_average();
-    let cluster =
-        Box::new(QuorateCluster::start(&options.program, options.replicas, None, data_dir.path()).await?);
+    let cluster = Box::new(
+        QuorateCluster::start(&options.program, options.replicas, None, false, data_dir.path()).await?,
+    );
     let monitor = StallMonitor::start(data_dir.path())
         .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
     progress(format!("started {} replicas", options.replicas));

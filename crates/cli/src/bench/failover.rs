@@ -33,6 +33,10 @@ pub(super) struct Arguments {
     #[arg(long)]
     profile: Option<String>,
 
+    /// Give the replicas no secret. By default the cluster is closed, and all its connections use TLS
+    #[arg(long)]
+    open: bool,
+
     /// Number of catalog objects to create before the first round: half collections, half partitions
     #[arg(long, default_value_t = 0)]
     objects: u64,
@@ -86,6 +90,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         rounds: arguments.rounds,
         faults: arguments.faults,
         profile: arguments.profile,
+        is_open: arguments.open,
         directory: arguments.dir,
         objects: arguments.objects,
         ballast_mb: arguments.ballast_mb,

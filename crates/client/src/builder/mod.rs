@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::{Network, Tcp};
-use quorate_tls::{ClientFiles, ClientTls};
+use quorate_tls::{ClientFiles, ClientTls, PasswordUse};
 
 use crate::client::Client;
 use crate::core::Core;
 use crate::credentials::Credentials;
 use crate::environment;
 use crate::error::Error;
-use crate::login::Login;
+use crate::login::{Authentication, Login};
 
 const CALL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The most seed addresses that a client accepts; more than any cluster has replicas.
@@ -85,8 +85,11 @@ impl Builder {
         self
     }
 
-    /// Logs in as this etcd user when the cluster asks for a login, and again when the token expires. Without
-    /// TLS, the password is sent in the clear.
+    /// Logs in as this user.
+    ///
+    /// A built-in login, such as `quorate-worker`, needs no other setting for TLS: the client and the replica prove the
+    /// password to each other in the handshake. A seed with `http://` turns that off. A stored user sends its password
+    /// when the cluster asks for it, in the clear unless you call [`Self::tls`].
     #[must_use]
     pub fn credentials(mut self, credentials: Credentials) -> Self {
         self.credentials = Some(credentials);
@@ -108,7 +111,9 @@ impl Builder {
     /// # Panics
     /// Panics if called outside a tokio runtime.
     pub fn connect(self) -> Result<Client, Error> {
-        let seeds = seeds::parse(&self.seeds, self.tls.is_some());
+        let is_built_in = self.credentials.as_ref().is_some_and(Credentials::is_built_in);
+        let uses_password_tls = is_built_in && self.tls.is_none() && !seeds::ask_for_plaintext(&self.seeds);
+        let seeds = seeds::parse(&self.seeds, self.tls.is_some() || uses_password_tls);
         let seeds = seeds.map_err(|why| Error::invalid("seeds", why))?;
         if seeds.len() > SEEDS_MAX {
             let given = seeds.len();
@@ -119,7 +124,24 @@ impl Builder {
         }
         let tls = self.tls.as_ref().map(ClientTls::load).transpose();
         let tls = tls.map_err(|error| Error::invalid(error.file().setting(), error.line()))?;
-        let core = Core::start(seeds, self.network, tls.clone(), self.credentials.map(Login::new));
+        let mut network = match &tls {
+            Some(tls) => tls.network(self.network),
+            None => self.network,
+        };
+        let authentication = match self.credentials {
+            None => Authentication::None,
+            Some(credentials) if uses_password_tls => {
+                network = credentials.clone().network(network, PasswordUse::LogIn);
+                Authentication::Handshake(Arc::new(credentials))
+            }
+            Some(credentials) => {
+                if is_built_in && tls.is_none() {
+                    tracing::warn!("a seed has http://, so the password travels in the clear");
+                }
+                Authentication::Token(Arc::new(Login::new(credentials)))
+            }
+        };
+        let core = Core::start(seeds, network, authentication);
         if let Some(tls) = tls {
             core.spawn_tls_reload(tls);
         }

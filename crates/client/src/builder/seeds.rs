@@ -5,6 +5,12 @@ use std::net::Ipv6Addr;
 const DEFAULT_HOST: &str = "127.0.0.1";
 const DEFAULT_PORT: u16 = 2379;
 
+pub(super) fn ask_for_plaintext(seeds: &[String]) -> bool {
+    seeds
+        .iter()
+        .any(|seed| seed.to_ascii_lowercase().contains("http://"))
+}
+
 /// Returns each replica as `host:port`. A seed may itself be a list.
 pub(super) fn parse(seeds: &[String], has_tls: bool) -> Result<Vec<String>, String> {
     let is_separator = |c: char| c == ',' || c == ';' || c.is_whitespace();

@@ -299,7 +299,10 @@ mod tests {
 
     #[test]
     fn an_eviction_affects_only_the_registration_that_it_names() {
-        let topology = Arc::new(crate::topology::Topology::new([], None));
+        let topology = Arc::new(crate::topology::Topology::new(
+            [],
+            crate::login::Authentication::None,
+        ));
         let request_ids = RequestIds::new(Caller { topology });
         let old = Arc::new(Registration::new(ClientId(1), 4));
         let new = Arc::new(Registration::new(ClientId(2), 4));

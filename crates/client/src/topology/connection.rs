@@ -83,7 +83,7 @@ impl Connection {
             let network = breaker.network(network);
             let (channel, traffic) =
                 connect_lazy_with_keepalive(endpoint, network, &read_error, PING_AFTER, PING_TIMEOUT);
-            let transport = Transport::new(channel, topology.login.clone(), traffic);
+            let transport = Transport::new(channel, topology.authentication.clone(), traffic);
             let mut client = v1::cluster_client::ClusterClient::new(transport.clone());
             let opening = async {
                 let mut request = topology.request_of_process(v1::WatchTopologyRequest::default());

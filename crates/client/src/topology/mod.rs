@@ -25,7 +25,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_host::Network;
-use quorate_tls::ClientTls;
 use tokio::task::{AbortHandle, JoinSet};
 
 use connection::Successor;
@@ -41,17 +40,10 @@ pub(crate) use state::{Route, Topology, TopologyView, wait_until_closed};
 const CONNECTIONS_MAX: usize = 32;
 
 /// Keeps the connections to the replicas, and a path to the leader, until the client is closed.
-pub(crate) async fn maintain_connections(
-    topology: Arc<Topology>,
-    plain: Arc<dyn Network>,
-    tls: Option<ClientTls>,
-) {
+pub(crate) async fn maintain_connections(topology: Arc<Topology>, inner: Arc<dyn Network>) {
     let network: Arc<dyn Network> = Arc::new(IpFallbackNetwork {
         topology: Arc::downgrade(&topology),
-        inner: match tls {
-            Some(tls) => tls.network(plain),
-            None => plain,
-        },
+        inner,
     });
     let successor = Successor::default();
     tokio::select! {

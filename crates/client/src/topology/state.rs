@@ -16,7 +16,7 @@ use super::pace::Pace;
 use super::report::{Leader, ReplicaReport};
 use super::tracker::LeaderTracker;
 use crate::deadline::lenient_sleep;
-use crate::login::Login;
+use crate::login::{Authentication, denied_status};
 use crate::transport::Transport;
 
 /// A connection to a replica that responds.
@@ -61,6 +61,8 @@ pub(crate) struct TopologyView {
     pub(crate) routes: Vec<Route>,
     /// One of them that leads to all others, for a client that has never had a direct path.
     pub(crate) forwarding_route: Option<Route>,
+    /// Set while the seeds do not know the client's password.
+    pub(crate) denial: Option<String>,
 }
 
 #[derive(Debug)]
@@ -84,7 +86,7 @@ pub(crate) struct Topology {
     /// Set by the first candidate for a role. A role leaves no time for the waits that spare a slow leader.
     has_candidate: AtomicBool,
     pub(super) replicas_report_ips: AtomicBool,
-    pub(crate) login: Option<Arc<Login>>,
+    pub(crate) authentication: Authentication,
     /// Links the topology streams to the sessions. See `WatchTopology` in cluster.proto.
     process: u64,
     worker_count: AtomicU16,
@@ -101,7 +103,7 @@ struct State {
 }
 
 impl Topology {
-    pub(crate) fn new(seeds: impl IntoIterator<Item = String>, login: Option<Login>) -> Self {
+    pub(crate) fn new(seeds: impl IntoIterator<Item = String>, authentication: Authentication) -> Self {
         let tracker = LeaderTracker::new(seeds);
         Self {
             addresses_to_dial: watch::Sender::new(tracker.addresses_to_dial()),
@@ -124,7 +126,7 @@ impl Topology {
             is_hurried: AtomicBool::new(false),
             has_candidate: AtomicBool::new(false),
             replicas_report_ips: AtomicBool::new(false),
-            login: login.map(Arc::new),
+            authentication,
             process: quorate_host::entropy::random_u64(),
             worker_count: AtomicU16::new(0),
         }
@@ -313,6 +315,18 @@ impl Topology {
         self.urgent_redials.subscribe()
     }
 
+    /// Why calls fail at once. A client that has logged in before waits for its file to get the right password instead.
+    fn denial(&self, tracker: &LeaderTracker) -> Option<String> {
+        let Authentication::Handshake(credentials) = &self.authentication else {
+            return None;
+        };
+        let may_wait = credentials.can_reload() && tracker.cluster_id().is_some();
+        (!may_wait && tracker.is_password_unknown()).then(|| {
+            let rejection = credentials.rejection();
+            format!("{rejection}. If the replicas have certificates of their own, give the client their CA")
+        })
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         // Nothing panics while it holds the lock. If something did, the cached state would still be useful.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -323,7 +337,10 @@ impl Topology {
         let mut state = self.lock();
         change(&mut state);
         state.apply_early_reports();
-        let view = state.view();
+        let view = match self.denial(&state.tracker).filter(|_| !state.closed) {
+            Some(message) => TopologyView::denying(message),
+            None => state.view(),
+        };
         self.views.send_if_modified(|old| {
             let modified = !old.is_same_as(&view);
             if modified {
@@ -389,6 +406,7 @@ impl State {
                 .filter(|_| !self.tracker.had_direct_path())
                 .cloned(),
             closed: self.closed,
+            denial: None,
             leader_version,
             leader_route: routes.iter().find(|route| route.is_leader).cloned(),
             cached_leader,
@@ -398,6 +416,26 @@ impl State {
 }
 
 impl TopologyView {
+    /// Has only a route that denies every call, as a replica does after a wrong password.
+    fn denying(message: String) -> Self {
+        let route = Route {
+            node: NodeId(0),
+            address: "the cluster".into(),
+            connection_id: 0,
+            leader_version: 0,
+            is_leader: true,
+            transport: Transport::failing(denied_status(message.clone())),
+            is_detour: false,
+        };
+        Self {
+            leader_route: Some(route.clone()),
+            forwarding_route: Some(route.clone()),
+            routes: vec![route],
+            denial: Some(message),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn newest_connection(&self) -> Option<u64> {
         self.routes.iter().map(|route| route.connection_id).max()
     }

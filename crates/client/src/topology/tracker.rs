@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::v1;
+use quorate_tls::UNKNOWN_PASSWORD;
 use quorate_types::{ClusterId, NodeId, SeedVote, Term};
 
 use super::report::{Leader, MEMBERS_MAX, ReplicaReport};
@@ -266,6 +267,13 @@ impl LeaderTracker {
             }
         }
         addresses
+    }
+
+    /// Whether no replica responds, and most seeds do not know the password. A single seed may belong to another cluster.
+    pub(super) fn is_password_unknown(&self) -> bool {
+        let errors = (self.seeds.iter()).filter_map(|seed| self.states.get(seed)?.last_error.as_ref());
+        errors.filter(|why| why.contains(UNKNOWN_PASSWORD)).count() > self.seeds.len() / 2
+            && self.states.values().all(|state| state.responder.is_none())
     }
 
     /// Describes the state of each address, for an error message.

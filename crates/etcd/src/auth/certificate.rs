@@ -33,7 +33,7 @@ impl CertificateTokens {
         let Some(name) = request
             .extensions()
             .get::<CertificateName>()
-            .and_then(CertificateName::get)
+            .map(CertificateName::as_str)
         else {
             return;
         };
@@ -66,10 +66,8 @@ mod tests {
     use super::*;
 
     fn request(name: &str) -> Request<()> {
-        let certificate = CertificateName::default();
-        certificate.set(name.to_owned());
         let mut request = Request::new(());
-        request.extensions_mut().insert(certificate);
+        request.extensions_mut().insert(CertificateName::new(name));
         request
     }
 
@@ -99,7 +97,6 @@ mod tests {
             assert_eq!(*request.headers(), before);
         }
         let mut anonymous = Request::new(());
-        anonymous.extensions_mut().insert(CertificateName::default());
         tokens.attach(&mut anonymous);
         assert!(anonymous.headers().is_empty());
     }

@@ -99,6 +99,12 @@ impl TokenChecker {
         Some(self.guard.built_in(&Credentials::of(metadata))?.login)
     }
 
+    /// A token for a built-in login, if this is its password.
+    #[must_use]
+    pub fn built_in_token(&self, user: &str, password: &str) -> Option<String> {
+        self.guard.built_in_token(user, password)
+    }
+
     /// Whether the caller has sent a token, valid or not. The one that stands for its certificate does not count.
     #[must_use]
     pub fn has_sent_token(&self, metadata: &MetadataMap) -> bool {

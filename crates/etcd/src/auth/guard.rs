@@ -102,6 +102,11 @@ impl AuthGuard {
         proof.issue_token(self.clock.issue_ms())
     }
 
+    pub(super) fn built_in_token(&self, user: &str, password: &str) -> Option<String> {
+        let proof = self.built_in_keys.verify_password(user, password)?;
+        Some(proof.issue_token(self.clock.issue_ms()))
+    }
+
     /// A new token and its lifetime. `None` if the caller has no token that counts.
     pub(crate) async fn renew_token<R: ReplicaApi>(
         &self,

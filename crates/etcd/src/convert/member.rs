@@ -27,6 +27,15 @@ pub enum Scheme {
 }
 
 impl Scheme {
+    /// The schemes for one caller. A port can serve both, and a caller that has TLS must not be sent to plaintext.
+    pub(crate) fn for_caller(self, has_tls: bool) -> Self {
+        match self {
+            Self::Http if has_tls => Self::HttpsForClients,
+            Self::HttpsForPeers if has_tls => Self::Https,
+            other => other,
+        }
+    }
+
     fn peer_url(self, address: &str) -> String {
         match self {
             Self::Http | Self::HttpsForClients => format!("http://{address}"),

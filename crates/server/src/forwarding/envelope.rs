@@ -4,7 +4,7 @@
 
 use http::{Request, Uri};
 use prost::Message;
-use quorate_host::{CertificateName, Connection, ServedConnection};
+use quorate_host::{CertificateName, Connection, Encrypted, ServedConnection};
 
 use crate::access::WorkersOnly;
 
@@ -25,6 +25,8 @@ struct Envelope {
     is_from_program: bool,
     #[prost(bool, tag = "5")]
     is_workers_only: bool,
+    #[prost(bool, tag = "6")]
+    is_encrypted: bool,
 }
 
 /// Returns `None` if the method's name is too long for a path.
@@ -33,9 +35,10 @@ pub(super) fn seal<B>(request: &mut Request<B>) -> Option<()> {
     let envelope = Envelope {
         is_from_program: extensions.get::<FromProgram>().is_some(),
         is_workers_only: extensions.get::<WorkersOnly>().is_some(),
+        is_encrypted: extensions.get::<Encrypted>().is_some(),
         method: request.uri().path().to_owned(),
         address: (extensions.get().and_then(Connection::remote)).map(|address| address.to_string()),
-        certificate_name: extensions.get().and_then(CertificateName::get).map(str::to_owned),
+        certificate_name: extensions.get().map(CertificateName::as_str).map(str::to_owned),
     };
     let encoded = base16ct::lower::encode_string(&envelope.encode_to_vec());
     *request.uri_mut() = format!("http://replica/{encoded}").parse().ok()?;
@@ -48,9 +51,10 @@ pub(super) fn open<B>(request: &mut Request<B>) -> Option<ServedConnection> {
     let envelope = Envelope::decode(&encoded[..]).ok()?;
     *request.uri_mut() = Uri::builder().path_and_query(envelope.method).build().ok()?;
     if let Some(verified) = envelope.certificate_name {
-        let name = CertificateName::default();
-        name.set(verified);
-        request.extensions_mut().insert(name);
+        request.extensions_mut().insert(CertificateName::new(&verified));
+    }
+    if envelope.is_encrypted {
+        request.extensions_mut().insert(Encrypted);
     }
     if envelope.is_from_program {
         request.extensions_mut().insert(FromProgram);
@@ -69,12 +73,8 @@ mod tests {
 
     #[test]
     fn a_client_cannot_send_an_envelope_of_its_own() {
-        let (mut request, root) = (
-            Request::post("/a.B/C").body(()).unwrap(),
-            CertificateName::default(),
-        );
-        root.set("root".to_owned());
-        request.extensions_mut().insert(root);
+        let mut request = Request::post("/a.B/C").body(()).unwrap();
+        request.extensions_mut().insert(CertificateName::new("root"));
         seal(&mut request).unwrap();
         let mut forged = Request::post(request.uri()).body(()).unwrap();
         seal(&mut forged).unwrap();
@@ -85,7 +85,7 @@ mod tests {
         open(&mut request).unwrap();
         assert_eq!(request.uri().path(), "/a.B/C");
         assert_eq!(
-            request.extensions().get().and_then(CertificateName::get),
+            request.extensions().get().map(CertificateName::as_str),
             Some("root")
         );
     }

@@ -27,6 +27,7 @@ pub(super) struct Counts {
     pub(super) requests: u64,
     pub(super) bytes: u64,
     pub(super) errors: u64,
+    pub(super) is_plaintext: bool,
 }
 
 #[derive(Default)]
@@ -66,6 +67,7 @@ impl Activity {
         counts.requests += added.requests;
         counts.bytes += added.bytes;
         counts.errors += added.errors;
+        counts.is_plaintext |= added.is_plaintext;
         if let Some((_, requests)) = methods.iter_mut().find(|(known, _)| known == method) {
             *requests += added.requests;
         } else {
@@ -113,13 +115,14 @@ impl Activity {
 }
 
 impl Entry {
-    fn measures(&self) -> [u64; 4] {
+    fn measures(&self) -> [u64; 5] {
         let (old, new) = (self.previous.counts, self.current.counts);
         [
             old.requests + new.requests,
             old.bytes + new.bytes,
             old.errors + new.errors,
             self.watches as u64,
+            u64::from(old.is_plaintext || new.is_plaintext),
         ]
     }
 
@@ -132,7 +135,9 @@ impl Entry {
             ),
             Client::Other => ("other".to_owned(), String::new()),
         };
-        [busy.requests, busy.bytes, busy.errors, busy.watches] = self.measures();
+        let plaintext;
+        [busy.requests, busy.bytes, busy.errors, busy.watches, plaintext] = self.measures();
+        busy.plaintext = plaintext > 0;
         let mut methods = BTreeMap::<&str, u64>::new();
         for (method, requests) in self.previous.methods.iter().chain(&self.current.methods) {
             *methods.entry(method).or_default() += requests;

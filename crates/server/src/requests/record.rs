@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use http::{HeaderMap, Request};
 use parking_lot::{Mutex, MutexGuard};
-use quorate_host::Connection;
 use quorate_host::request::{Fact, Record};
+use quorate_host::{Connection, Encrypted};
 use tonic::{Code, Status};
 
 use super::activity::{Client, Counts};
@@ -37,6 +37,7 @@ pub(crate) struct RequestRecord {
     log: Arc<RequestLog>,
     method: Arc<MethodTraits>,
     address: Option<SocketAddr>,
+    is_encrypted: bool,
     traceparent: Option<String>,
     state: Mutex<State>,
 }
@@ -83,6 +84,7 @@ impl RequestRecord {
                 .get()
                 .and_then(Connection::remote)
                 .or_else(|| extensions.get().copied()),
+            is_encrypted: extensions.get::<Encrypted>().is_some(),
             traceparent: traceparent(request.headers()).map(str::to_owned),
             state: Mutex::new(state),
         })
@@ -238,6 +240,7 @@ impl RequestRecord {
     }
 
     fn count(&self, state: &mut State) {
+        state.uncounted.is_plaintext = self.address.is_some() && !self.is_encrypted;
         let (client, counts) = (self.client(state), std::mem::take(&mut state.uncounted));
         self.log.activity().count(client, &self.method.path, counts);
     }

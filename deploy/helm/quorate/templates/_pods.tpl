@@ -79,7 +79,8 @@ The spec of a pod that runs one command against the cluster. Takes `root` (the c
 {{- $name := include "quorate.name" $root }}
 {{- $tls := include "quorate.tlsSecret" $root }}
 {{- $clientTls := $root.Values.tls.clientSecretName }}
-{{- $auth := $root.Values.auth }}
+{{- /* Only the reconciler needs root's password, to create that user. Every command logs in with the cluster's secret. */}}
+{{- $auth := .kubernetes | default false | ternary $root.Values.auth dict }}
 {{- /* The reconciler finds the operators' port in each pod's spec, because only some pods have it during an update. */}}
 {{- $port := and $root.Values.operatorPort (not .kubernetes) | empty | ternary "" ":2381" }}
 {{- $optional := .optionalSecrets | default false -}}

@@ -16,7 +16,6 @@ spec:
     {{- if .Values.operatorPort }}
     - {name: operators, port: 2381, targetPort: operators}
     {{- end }}
-{{- $protocol := include "quorate.tlsSecret" . | empty | ternary ", appProtocol: kubernetes.io/h2c" "" }}
 ---
 # One address for all ready replicas.
 apiVersion: v1
@@ -28,9 +27,9 @@ spec:
   selector:
     {{- include "quorate.selector" . | nindent 4 }}
   ports:
-    - {name: clients, port: 2379, targetPort: clients{{ $protocol }}}
+    - {name: clients, port: 2379, targetPort: clients}
     {{- if .Values.operatorPort }}
-    - {name: operators, port: 2381, targetPort: operators{{ $protocol }}}
+    - {name: operators, port: 2381, targetPort: operators}
     {{- end }}
 {{- /* Three are enough for five replicas too, of which only two may fail. */}}
 {{- range until 3 }}
@@ -48,9 +47,9 @@ spec:
     {{- include "quorate.selector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ include "quorate.name" $ }}-{{ . }}
   ports:
-    - {name: clients, port: 2379, targetPort: clients{{ $protocol }}}
+    - {name: clients, port: 2379, targetPort: clients}
     {{- if $.Values.operatorPort }}
-    - {name: operators, port: 2381, targetPort: operators{{ $protocol }}}
+    - {name: operators, port: 2381, targetPort: operators}
     {{- end }}
 {{- end }}
 {{- with .Values.extraPorts }}

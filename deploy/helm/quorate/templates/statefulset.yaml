@@ -4,9 +4,8 @@
 {{- $stopDelay := int .Values.stopDelaySeconds }}
 {{- $args := .Values.args }}
 {{- if $tls }}{{ $args = concat $args (list "--tls-cert=/etc/quorate/tls/tls.crt" "--tls-key=/etc/quorate/tls/tls.key") }}{{ end }}
-{{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9091" "prometheus.io/path" "/metrics" }}
+{{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9091" "prometheus.io/path" "/metrics" "quorate/derived-tls" "true" }}
 {{- $annotations = mergeOverwrite $annotations .Values.podAnnotations }}
-{{- with include "quorate.fingerprints" . }}{{ $_ := set $annotations "quorate/secrets" . }}{{ end }}
 {{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild-name" (include "quorate.rebuildName" .) }}{{ end }}
 {{- if .Values.recover.id }}{{ $_ := set $annotations "quorate/survivor" .Values.recover.from }}{{ end -}}
 apiVersion: apps/v1
@@ -17,9 +16,6 @@ metadata:
   annotations:
     # Lets an upgrade tell a renamed cluster from an added one.
     quorate/chart: {{ dir .Template.BasePath | quote }}
-    {{- if .Values.backup.enabled }}
-    quorate/backups: enabled
-    {{- end }}
   {{- end }}
 spec:
   serviceName: {{ $name }}-peers

@@ -1,7 +1,7 @@
 {{- /* Refuses a change that would split the replicas, before anything is applied. */ -}}
 {{- $name := include "quorate.name" . }}
 {{- $existing := .Values.secret.existingName }}
-{{- $fingerprints := include "quorate.fingerprints" . | splitList "," | compact }}
+{{- $secrets := include "quorate.liveSecrets" . | fromJsonArray }}
 {{- $hasTls := include "quorate.tlsSecret" . | empty | not }}
 {{- $fullStop := printf "kubectl -n %s delete statefulset %s --cascade=foreground" .Release.Namespace $name }}
 {{- if and $existing .Values.secret.rotation }}
@@ -19,12 +19,11 @@
 {{- if and $staysWithoutTls (eq $usesSecret ($.Values.openPeerPort | default false)) }}
 {{- fail (printf "a rolling update cannot change openPeerPort, because %s would not reach the new pods. Keep the value, or stop all pods with `%s`, which keeps their volumes, and repeat this upgrade" $pod.metadata.name $fullStop) }}
 {{- end }}
-{{- if and $existing (not $fingerprints) }}
+{{- if and $existing (not $secrets) }}
 {{- fail (printf "secret.existingName: the Secret %s does not exist, or lacks the key `secret`" $existing) }}
 {{- end }}
-{{- $known := dig "metadata" "annotations" "quorate/secrets" "" $pod | splitList "," | compact }}
-{{- if and $known (not (and (has (first $known) $fingerprints) (has (first $fingerprints) $known))) }}
-{{- fail (printf "%s and the new pods would not accept each other's secret. Finish each step of a rotation before the next (secret.rotation: add, switch, and then empty), or put the Secret %s back as it was. If it is lost, stop all pods with `%s`, repeat this upgrade, and give the clients their new logins" $pod.metadata.name (include "quorate.secretName" $) $fullStop) }}
+{{- if and (hasKey $variables "QUORATE_SECRET_FILE") (not $secrets) }}
+{{- fail (printf "the Secret %s is missing, and %s would not accept a new secret. Create it again, with the key `secret`. If the secret is lost, stop all pods with `%s`, repeat this upgrade, and give the clients their new logins" (include "quorate.secretName" $) $pod.metadata.name $fullStop) }}
 {{- end }}
 {{- end }}
 {{- end }}

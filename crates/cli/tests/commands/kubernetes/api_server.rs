@@ -28,7 +28,6 @@ pub(super) struct MockState {
     /// Each pod's `controller-revision-hash`. The pod template's revision is `new`.
     pub(super) revisions: Vec<&'static str>,
     pub(super) terminating: Option<usize>, // The ordinal of a pod that is being deleted.
-    pub(super) set_annotations: Value,
     pub(super) template_annotations: Value,
     /// The data of the ConfigMap `q-rebuilds`, where the reconciler records restores and member removals.
     pub(super) records: BTreeMap<String, Value>,
@@ -141,7 +140,7 @@ impl MockState {
 
     fn stateful_set(&self) -> Value {
         json!({
-            "metadata": {"name": "q", "uid": "uid", "generation": 1, "annotations": self.set_annotations},
+            "metadata": {"name": "q", "uid": "uid", "generation": 1},
             "spec": {"replicas": self.replicas, "template": {"metadata": {"annotations": self.template_annotations}}},
             "status": {"observedGeneration": 1, "updateRevision": "new", "availableReplicas": self.replicas},
         })

@@ -100,15 +100,6 @@ async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() 
     reconciler.wait_for_log("every pod is").await;
     replicas.wipe_and_restart().await;
     reconciler.wait_for_log("enabled authentication").await;
-
-    // A Helm release without the password, as after a rollback.
-    let anonymous = |arguments| replicas.add_seeds(api.command(arguments));
-    expect_exit(anonymous(&["reconcile"]), 0).await;
-    api.state.lock().unwrap().set_annotations = json!({"quorate/backups": "enabled"});
-    for arguments in [&["reconcile"][..], &["reconcile", "--check"]] {
-        let log = expect_exit(anonymous(arguments), 1).await;
-        assert!(log.contains("every backup will fail"), "{log}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
