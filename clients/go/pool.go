@@ -66,6 +66,9 @@ type PoolItem struct {
 	Deleted bool
 	// Value is what the leader's program has last set on the item.
 	Value []byte
+	// Target is where the item must run. WaitsFor says why it is not there, if the target itself is the cause.
+	Target   Target
+	WaitsFor string
 }
 
 // Put creates or replaces an item. A new payload restarts the item with a new token; a new weight does not.
@@ -168,7 +171,7 @@ func (p *Pool) page(ctx context.Context, prefix string, page *wire.Page, withDel
 		items = append(items, PoolItem{
 			ItemSpec: ItemSpec{item.Key, item.Payload, item.Weight}, State: ItemState(item.State),
 			Owner: item.Owner, Address: item.Address, Token: item.Token, Failures: item.Failures, Error: item.Error,
-			Deleted: item.Deleted, Value: item.Value,
+			Deleted: item.Deleted, Value: item.Value, Target: targetOf(item.Target), WaitsFor: item.WaitsFor,
 		})
 	}
 	return items, response.NextToken, nil

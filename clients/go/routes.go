@@ -39,6 +39,9 @@ type Routes struct {
 	mu sync.RWMutex
 	// An item without a ready owner has the token 0. The map is nil until the first snapshot is complete.
 	items     map[string]Owner
+	// The keys of items in order. Nil until a prefix is first used, so that other routers do not pay for it.
+	keys      []string
+	sortOnce  sync.Once
 	currentAt time.Time
 	// Why the last stream ended, unless the table has been current since.
 	err error
@@ -88,22 +91,24 @@ func (r *Routes) repeat(ctx context.Context, key string, attempt func(context.Co
 	owner, err := r.Owner(ctx, key)
 	for ; err == nil; owner, err = r.NextOwner(ctx, owner) {
 		var retry bool
-		if retry, failure = r.try(ctx, owner, attempt); failure == nil || !retry {
+		if retry, failure = r.try(ctx, owner, r.isReplaced, attempt); failure == nil || !retry {
 			return failure
 		}
 	}
 	return errors.Join(err, failure)
 }
 
-func (r *Routes) try(ctx context.Context, owner Owner, attempt func(context.Context, Owner) (bool, error)) (bool, error) {
+func (r *Routes) isReplaced(owner Owner) bool {
+	current, known := r.items[owner.Key]
+	return !known || current.Token > owner.Token
+}
+
+// try cancels the attempt's context once isObsolete holds, which it calls with the lock held.
+func (r *Routes) try(ctx context.Context, owner Owner, isObsolete func(Owner) bool, attempt func(context.Context, Owner) (bool, error)) (bool, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	isObsolete := func() bool {
-		current, known := r.items[owner.Key]
-		return !known || current.Token > owner.Token
-	}
 	go func() {
-		if r.wait(ctx, isObsolete) == nil {
+		if r.wait(ctx, func() bool { return isObsolete(owner) }) == nil {
 			cancel()
 		}
 	}()

@@ -135,6 +135,12 @@ func (r *Routes) apply(changes map[string]*Owner, snapshot, current bool) {
 		} else {
 			r.items[key] = *owner
 		}
+		if r.keys != nil && !snapshot {
+			r.updateKey(key, owner != nil)
+		}
+	}
+	if r.keys != nil && snapshot {
+		r.sortKeys()
 	}
 	close(r.changed)
 	r.changed = make(chan struct{})

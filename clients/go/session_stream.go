@@ -124,6 +124,9 @@ func (s *sessionStream) open(ctx context.Context) (grpc.ClientStream, error) {
 	if s.Zone != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-zone-bin", s.Zone)
 	}
+	for key, value := range s.Labels {
+		ctx = metadata.AppendToOutgoingContext(ctx, "quorate-label-bin", key+"="+value)
+	}
 	desc := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
 	stream, err := s.route.conn.NewStream(ctx, desc, "/quorate.v1.Pools/JoinPool")
 	if err != nil {

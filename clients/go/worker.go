@@ -43,6 +43,9 @@ type Worker struct {
 	Monitor *Monitor
 	// Zone is the worker's failure domain, in at most 63 visible ASCII characters. Standbys avoid their owner's zone.
 	Zone string
+	// Labels describe the worker to the program that sets targets, for example "kind": "gpu". A worker may have 32. A key
+	// and its value have at most 199 visible ASCII characters together, none of them "=".
+	Labels map[string]string
 
 	prepares bool
 	// The last session's limit on handlers, or 0.

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from google.protobuf.json_format import ParseDict
 from quorate.v1.pool_pb2 import PoolItem
-from quorate_worker import Pool, Rejected
+from quorate_worker import ItemTarget, Pool, Rejected
 from replicas import ENVIRONMENT, WAIT_SECONDS, block_on, wait_for
 
 pytestmark = pytest.mark.parametrize("program", ["python", "go"], indirect=True)
@@ -18,24 +18,25 @@ pytestmark = pytest.mark.parametrize("program", ["python", "go"], indirect=True)
 def call(pool, program, request):
     """Calls a method of Python's `Pool`, or its counterpart in Go."""
 
-    def python(method, *arguments):
-        return block_on(lambda: getattr(Pool(pool.cluster.channel, pool.name), method)(*arguments))
+    def python(method, *arguments, **target):
+        return block_on(lambda: getattr(Pool(pool.cluster.channel, pool.name), method)(*arguments, **target))
 
     def spec(key, payload=b"", weight=0):
         return {"Key": key, "Payload": base64.b64encode(payload).decode(), "Weight": weight}
 
-    def go(method, *arguments):
+    def go(method, *arguments, target=None):
         if method == "set_weight":
             arguments = arguments[0], b"", arguments[1]
-        given = json.dumps([spec(*item) for item in (arguments[0] if method == "put_all" else [arguments])])
+        place = {"Worker": target.worker, "Wait": target.wait} if target else {}
+        given = json.dumps([spec(*item) | place for item in (arguments[0] if method == "put_all" else [arguments])])
         options = {"env": {**ENVIRONMENT, "QUORATE_SEEDS": pool.cluster.seeds}, "timeout": WAIT_SECONDS, "text": True}
         result = subprocess.run([*program, pool.name, method], input=given, capture_output=True, check=False, **options)
         if result.returncode:
             raise Rejected("", result.stderr)
         rows = map(json.loads, result.stdout.splitlines())
-        if method == "set_weight":
+        if method.startswith("set_"):
             return next(rows)
-        items = [ParseDict({name.lower(): value for name, value in row.items()}, PoolItem()) for row in rows]
+        items = [ParseDict({name[0].lower() + name[1:]: value for name, value in row.items()}, PoolItem()) for row in rows]
         return items if method.startswith("list") else next(iter(items), None)
 
     return {"python": python, "go": go}[request.node.callspec.params["program"]]
@@ -55,6 +56,26 @@ def test_items_are_put_read_and_deleted(pool, call):
     assert call("list", "a") == [items["ab"], items["abc"]]
     call("delete", "ab")
     assert list(pool.items()) == ["abc", "b"]
+
+
+def test_an_item_runs_at_its_target(pool, call):
+    pool.start("one")
+    assert not call("set_target", "a", target=ItemTarget(worker="one"))
+    call("put_at", "a", b"first", 3, target=ItemTarget(worker="two"))
+    item = call("get", "a")
+    assert item == pool.items()["a"] and item.target.worker == "two" and "two" in item.waits_for
+    pool.start("two", KIND="gpu")
+    pool.settle(two=1)
+    assert pool.members()["two"].labels == {"kind": "gpu"}
+    call("put_at", "a", b"", 1, target=ItemTarget(worker="one"))
+    pool.settle(one=1)
+    assert pool.items()["a"].payload == b""
+    assert call("set_target", "a", target=ItemTarget(wait="no room"))
+    wait_for(lambda: not pool.running())
+    assert call("get", "a").target.wait == "no room"
+    assert call("set_target", "a", target=ItemTarget())
+    wait_for(pool.running)
+    assert not call("get", "a").HasField("target")
 
 
 def test_a_deleted_item_is_listed_on_request_while_it_stops(pool, call):

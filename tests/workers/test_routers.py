@@ -59,6 +59,20 @@ def test_a_router_follows_an_item(pool, program):
         wait_for(lambda: owner("a") == "missing")
 
 
+def test_a_router_tries_each_replica_under_a_prefix_once(pool, program):
+    pool.start("one")
+    pool.put(["m", "m/b", "m0"], "plain")
+    with router(pool, program) as owners:
+        assert owners("m/") == "m/b"
+        pool.put(["m/c", "m/a", "l/a", "m/é"], "plain")
+        wait_for(lambda: owners("m/") == "m/a m/b m/c m/é")
+        pool.call("DeletePoolItem", key="m/b")
+        wait_for(lambda: owners("m/") == "m/a m/c m/é")
+        pool.put(["m/b"], "plain")
+        wait_for(lambda: owners("m/") == "m/a m/b m/c m/é")
+        assert {owners("m/") for _ in range(20)} == {"m/a m/b m/c m/é"}
+
+
 @pytest.mark.slow
 def test_a_router_outlasts_frozen_replicas_and_a_stopped_cluster(pool, cluster, program):
     pool.start("one")

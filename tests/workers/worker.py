@@ -88,6 +88,8 @@ async def work(pool, name, ttl_ms, mode):
     timeout = 1 if "stop-timeout" in sys.argv[5:] else None
     async with LeaderChannel.from_env() as channel:
         options = {"stop_timeout": timeout, "zone": os.environ.get("ZONE", ""), "ttl": int(ttl_ms) / 1000}
+        if "KIND" in os.environ:
+            options["labels"] = {"kind": os.environ["KIND"]}
         worker = PoolWorker(channel, pool, name, allow_overlap=mode == "overlap", **options)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.drain)
         asyncio.get_running_loop().add_signal_handler(signal.SIGINT, asyncio.current_task().cancel)

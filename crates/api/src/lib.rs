@@ -8,6 +8,7 @@ mod codec;
 mod detail;
 mod digest;
 mod entry_limit;
+mod target;
 mod timeout;
 
 pub use body::ChunkedBody;
@@ -15,6 +16,7 @@ pub use codec::{BytesCodec, SmallBufferCodec, decode_error_status};
 pub use detail::{DetailError, decode_detail, decode_status, encode_status, overloaded, status_with_detail};
 pub use digest::digest_of_runs;
 pub use entry_limit::EntryLimit;
+pub use target::Target;
 pub use timeout::grpc_timeout;
 
 /// Messages, clients and servers of package `quorate.v1`.

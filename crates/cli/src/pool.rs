@@ -1,20 +1,17 @@
 //! `quorate pool`: the items and workers of pools.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use quorate_client::{Client, Error, Pool, v1};
-use quorate_types::text::shell_word;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
 use crate::output::{Output, TableRow};
-use crate::{pool_items, pool_policy};
-
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+use crate::{pool_drain, pool_items, pool_move, pool_policy};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -40,6 +37,9 @@ enum Command {
         #[arg(long, value_name = "N")]
         weight: Option<u64>,
     },
+    /// Set or clear the worker on which an item must run
+    #[command(after_help = "Example: quorate pool move shards eu-1 worker-2")]
+    Move(pool_move::Arguments),
     /// Delete an item, if it exists
     #[command(after_help = "Example: quorate pool delete shards eu-1")]
     Delete(ItemName),
@@ -51,13 +51,7 @@ enum Command {
     Workers(PoolName),
     /// Move all items away from a worker
     #[command(after_help = "Example: quorate pool drain shards worker-1 --wait")]
-    Drain {
-        #[command(flatten)]
-        worker: WorkerName,
-        /// Wait until the worker has no items, at most until the deadline
-        #[arg(long)]
-        wait: bool,
-    },
+    Drain(pool_drain::Arguments),
     /// Let a drained worker take items again
     #[command(after_help = "Example: quorate pool resume shards worker-1")]
     Resume(WorkerName),
@@ -119,6 +113,8 @@ json_view! {
         weight: u64,
         sick: bool,
         error: String,
+        zone: String,
+        labels: BTreeMap<String, String>,
     }
 }
 
@@ -165,6 +161,13 @@ impl TableRow for WorkerRow {
         (right("ITEMS"), |row| row.items.to_string()),
         (right("WEIGHT"), |row| row.weight.to_string()),
         (right("CAPACITY"), |row| row.capacity.to_string()),
+        (left("ZONE"), |row| {
+            or_dash((!row.zone.is_empty()).then_some(&row.zone))
+        }),
+        (left("LABELS"), |row| {
+            let labels = Vec::from_iter(row.labels.iter().map(|(key, value)| format!("{key}={value}")));
+            or_dash((!labels.is_empty()).then(|| labels.join(",")))
+        }),
         (left("ERROR"), |row| row.error.clone()),
     ];
 }
@@ -205,21 +208,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             let workers = client.pool(pool).workers().await?;
             output.print_rows(&Vec::from_iter(workers.iter().map(WorkerRow::of)))
         }
-        Command::Drain { worker: name, wait } => {
-            let (pool, worker) = (client.pool(&name.pool), &name.worker);
-            if *wait {
-                // A user that may not read the pool fails before the change.
-                pool.policy().await?;
-            }
-            pool.drain(worker).await?;
-            if *wait {
-                wait_until_drained(&pool, name, deadline).await?;
-            }
-            let state = if *wait { "drained" } else { "draining" };
-            output.print(&json!({ "worker": worker, "draining": true }), || {
-                format!("{worker} is {state}\n")
-            })
-        }
+        Command::Move(arguments) => pool_move::run(arguments, client, output).await,
+        Command::Drain(arguments) => pool_drain::run(arguments, deadline, client, output).await,
         Command::Resume(WorkerName { pool, worker }) => {
             client.pool(pool).resume(worker).await?;
             output.print(&json!({ "worker": worker, "draining": false }), || {
@@ -286,25 +276,4 @@ async fn list_pools(client: &Client, output: &Output) -> Result<(), Failure> {
         }
     }
     output.print_rows(&rows)
-}
-
-async fn wait_until_drained(pool: &Pool, name: &WorkerName, deadline: Instant) -> Result<(), Failure> {
-    while pool
-        .workers()
-        .await?
-        .iter()
-        .any(|worker| worker.name == name.worker && worker.items > 0)
-    {
-        if Instant::now() + DRAIN_POLL_INTERVAL > deadline {
-            let end_of_flags = if name.pool.starts_with('-') { "-- " } else { "" };
-            return Err(Failure::Failed(format!(
-                "timed out: {} still has items; draining continues: `quorate pool workers {end_of_flags}{}` shows whether \
-                 another worker can take them",
-                name.worker,
-                shell_word(&name.pool)
-            )));
-        }
-        sleep(DRAIN_POLL_INTERVAL).await;
-    }
-    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use quorate_client::{Client, v1};
+use quorate_client::{Client, Target, v1};
 
 use crate::exit::Failure;
 use crate::output::json_view::json_view;
@@ -45,6 +45,12 @@ json_view! {
         deleted: bool,
         /// `None` unless the leader has a report of the current owner.
         report_age_ms: Option<u64>,
+        /// The worker on which the item must run, if its target names one.
+        target: Option<String> = match item.target() {
+            Target::Worker(name) => Some(name.to_owned()),
+            Target::Any | Target::Wait(_) => None,
+        },
+        waits_for: String,
     }
 }
 
@@ -64,6 +70,7 @@ impl TableRow for ItemRow {
         (left("OWNER"), |row| {
             or_dash((row.token != 0).then_some(&row.owner))
         }),
+        (left("TARGET"), |row| or_dash(row.target.as_ref())),
         (right("TOKEN"), |row| {
             or_dash((row.token != 0).then_some(row.token))
         }),
@@ -71,7 +78,10 @@ impl TableRow for ItemRow {
             or_dash(row.report_age_ms.map(format_ms))
         }),
         (right("CRASHES"), |row| or_dash(row.crashes)),
-        (left("ERROR"), |row| row.error.clone()),
+        (left("ERROR"), |row| {
+            let notes = [row.waits_for.as_str(), row.error.as_str()];
+            Vec::from_iter(notes.into_iter().filter(|note| !note.is_empty())).join("; ")
+        }),
     ];
 }
 

@@ -110,6 +110,7 @@ mod pages;
 mod pool;
 mod pool_health;
 mod pool_policy;
+mod pool_targets;
 mod pool_worker;
 mod query;
 mod range_batcher;
@@ -137,7 +138,7 @@ mod writes;
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-pub use quorate_api::v1;
+pub use quorate_api::{Target, v1};
 pub use quorate_types::{ClusterId, Timestamp};
 
 pub use quorate_tls::ClientFiles as TlsFiles;

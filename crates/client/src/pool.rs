@@ -94,6 +94,7 @@ impl Pool {
             key: key.clone(),
             payload: payload.map(<[u8]>::to_vec),
             weight,
+            target: None,
             request,
         };
         let (ids, timeout) = (&self.handle.core().request_ids, self.handle.call_timeout());

@@ -1,37 +1,34 @@
 //! The conversions of the pool services, for a program that embeds the replica. It thus sees what a client sees.
 
 use quorate_api::v1;
+use quorate_coordinator::{PoolView, Session};
 use quorate_machine::{Command, StateImage};
 
-use crate::convert::policy;
 use crate::convert::read::Read;
+pub use crate::convert::target::stored_target;
+use crate::convert::{policy, pool};
 
-/// The items whose keys start with `prefix`, in key order, with deleted ones that still stop. They are read `page_rows` at a time.
-pub fn pool_items<'a>(
-    image: &'a StateImage,
-    pool: &str,
-    prefix: &str,
-    page_rows: u8,
-) -> impl Iterator<Item = v1::PoolItem> + use<'a> {
-    let (pool, prefix) = (pool.to_owned(), prefix.to_owned());
-    let mut next_token = Some(String::new());
-    let pages = std::iter::from_fn(move || {
-        let request = v1::ListPoolItemsRequest {
-            pool: pool.clone(),
-            prefix: prefix.clone(),
-            page: Some(v1::Page {
-                rows: page_rows.into(),
-                token: next_token.take()?,
-            }),
-            include_deleted: true,
-        };
-        let page = request
-            .response(image)
-            .expect("the page's size and token are valid");
-        next_token = Some(page.next_token).filter(|token| !token.is_empty());
-        Some(page.items)
-    });
-    pages.flatten()
+/// An item as it is listed, also if it is deleted and still stops.
+#[must_use]
+pub fn pool_item(pool: &PoolView, key: &str) -> Option<v1::PoolItem> {
+    let first = pool.items(key, None).next().filter(|item| item.key == key)?;
+    Some(pool::item(pool, first))
+}
+
+/// Those items whose keys start with `prefix`, in key order.
+pub fn pool_items(pool: PoolView, prefix: &str) -> impl Iterator<Item = v1::PoolItem> + use<> {
+    let (prefix, mut last) = (prefix.to_owned(), None::<String>);
+    std::iter::from_fn(move || {
+        let item = pool.items(&prefix, last.as_deref()).next()?;
+        last = Some(item.key.clone());
+        Some(pool::item(&pool, item))
+    })
+}
+
+/// The worker of a live session as it is listed.
+#[must_use]
+pub fn pool_worker(pool: &PoolView, session: Session) -> v1::PoolWorkerInfo {
+    pool::worker(pool, session)
 }
 
 /// The policy in effect.

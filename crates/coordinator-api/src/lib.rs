@@ -27,7 +27,6 @@ mod session;
 mod status;
 
 pub use auth::{AuthError, Authorizer};
-pub use convert::labels::worker_labels;
 pub use deadline::for_call as call_deadline;
 pub use permission::Permission;
 pub use reports::{LastReports, Report, Reports};

@@ -221,6 +221,7 @@ impl Audit {
             | TableTag::WorkCopy
             | TableTag::CrashedWork
             | TableTag::OutdatedWork
+            | TableTag::OffTargetWork
             | TableTag::Policy
             | TableTag::DrainedProcess
             | TableTag::Job => self.work_items.visit_row(key, value)?,

@@ -43,6 +43,7 @@ fn object_count(command: &CoordinatorCommand) -> Option<usize> {
             | PoolChange::Patch { .. }
             | PoolChange::Delete(_)
             | PoolChange::SetWeight { .. }
+            | PoolChange::SetTarget { .. }
             | PoolChange::SetValue { .. } => Some(1),
             PoolChange::Report { reports, .. } => Some(reports.len()),
             PoolChange::Work(work) => item_count(work),

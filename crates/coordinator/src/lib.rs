@@ -43,6 +43,7 @@ pub use elected_role::command::{ExpireRoleCandidate, RoleHeartbeat, RoleStatus, 
 pub use elected_role::election::role_expiry_ms;
 pub use elected_role::row::{ElectedRole, RoleCandidate, RoleHolder};
 pub use handlers::pool::{check_item_value, check_pool_item};
+pub use handlers::target::check_item_target;
 pub use lease::Lease;
 pub use object_id::{
     CollectionId, DatabaseId, IndexId, LeaseId, PartitionId, QueryReplicaId, SegmentId, WorkerId,
@@ -54,6 +55,7 @@ pub use pool::row::{
 };
 pub use reads::health::{SetAsideWork, SickWorker};
 pub use reads::pools::{PoolSummary, PoolView};
+pub use reads::relisted::Relisted;
 pub use reads::transitions::HealthTransition;
 pub use reads::worker_updates::WorkerUpdate;
 pub use rejection::CoordinatorRejection;
@@ -111,5 +113,6 @@ pub use work::policy::{POOL_KIND, POOL_WORKER_KIND, Policy, PolicySettings};
 pub use work::progress::WorkerProgress;
 pub use work::row::{Assignment, UnassignedWork};
 pub use work::state::WorkState;
+pub use work::target::ItemTarget;
 pub use work::worker::{WorkLoad, WorkerState};
 pub use work::worker_health::WorkerHealth;

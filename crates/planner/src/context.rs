@@ -145,8 +145,7 @@ impl<'a> Context<'a> {
         weight: u64,
     ) {
         if self.would_stop(work, from) {
-            let session = self.workers.live[to].profile.session;
-            if self.needs_probe(work, to) && !state.probes.confirm(session, self.now) {
+            if !self.has_responded(state, work, to) {
                 return;
             }
             self.workers.move_budget = self.workers.move_budget.saturating_sub(1);
@@ -155,6 +154,20 @@ impl<'a> Context<'a> {
         self.assign(work, Some(from), to, weight);
         let to = self.workers.live[to].id;
         state.active_moves.insert(work, InFlightMove { from, to, weight });
+    }
+
+    /// False until the target of a move has responded to a probe, if it needs one.
+    pub(crate) fn has_responded(&self, state: &mut PlannerState, work: WorkItemId, to: usize) -> bool {
+        !self.needs_probe(work, to)
+            || state
+                .probes
+                .confirm(self.workers.live[to].profile.session, self.now)
+    }
+
+    /// Whether this run sets the item aside.
+    pub(crate) fn has_new_verdict(&self, item: WorkItemId) -> bool {
+        let mut commands = self.commands.iter();
+        commands.any(|command| matches!(command, WorkCommand::SetAside { work, .. } if *work == item))
     }
 
     /// Whether the owner could be stopped without a new report of the target. Only workers that prepare get probes.

@@ -34,7 +34,10 @@ fn review_move(
     draining: usize,
     work: WorkItemId,
 ) -> Option<()> {
-    let work_state = context.image.work_state(work)?;
+    let work_state = context
+        .image
+        .work_state(work)
+        .filter(|item| item.target.is_none())?;
     let (from, to, weight) = (work_state.holder?, work_state.next?, work_state.weight);
     // An earlier leader may have started the move.
     state.active_moves.insert(work, InFlightMove { from, to, weight });

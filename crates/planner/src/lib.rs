@@ -13,7 +13,7 @@
 //! The caller decides when to plan. The planner enforces no memory limit: a worker that is full rejects
 //! the assignment, and the next worker is tried.
 //!
-//! The rules run in this order: `maintenance`, `verdicts`, `placement`, `hangs`, `drain`, `updates`, `misplaced`,
+//! The rules run in this order: `maintenance`, `verdicts`, `targets`, `placement`, `hangs`, `drain`, `updates`, `misplaced`,
 //! `trial`, `queues`, `balance`, `standbys`. They share a `context`, and pick workers through `selection` and
 //! `admission`. After crashes, `containment` and `apart` pick them.
 
@@ -52,6 +52,7 @@ mod selection;
 mod standbys;
 mod state;
 mod takeover;
+mod targets;
 mod trial;
 mod updates;
 mod verdicts;

@@ -12,7 +12,7 @@ pub(crate) fn can_start_move(context: &mut Context<'_>, state: &PlannerState) ->
     state.active_moves.len() < context.limits.moves_in_flight && context.can_add_move()
 }
 
-/// Those of a worker's assignments that are not moving. The ones that have failed most recently come last, so
+/// Those of a worker's assignments that are not moving, and have no target. The ones that have failed most recently come last, so
 /// that a bad item does not use up every trial of a worker.
 pub(crate) fn movable(
     context: &Context<'_>,
@@ -25,7 +25,7 @@ pub(crate) fn movable(
             let item = context.image.work_state(assignment.work)?;
             // Only a served item is prepared on its target, so a move would throw the promoted copy away.
             let is_taking_over = item.promoted.is_some() && !assignment.was_confirmed();
-            (!item.is_moving() && !is_taking_over).then_some((assignment.work, item))
+            (!item.is_moving() && !is_taking_over && item.target.is_none()).then_some((assignment.work, item))
         })
         .collect();
     items.sort_by_key(|(_, work_state)| {
@@ -54,7 +54,14 @@ pub(crate) fn move_away(
     }
     let (worker, mut unplaceable) = (context.workers.live[from].id, None);
     let epoch = context.workers.live[from].profile.epoch;
+    let image = context.image;
     let affordable = assignments
+        .filter(|run| {
+            !state.is_pool
+                || image
+                    .work_state(run.work)
+                    .is_some_and(|item| item.target.is_none())
+        })
         .take(SCAN_MAX)
         .filter(|run| context.has_budget(run.work.kind()) || !run.is_served(epoch));
     for (work, work_state) in movable(context, state, affordable) {

@@ -4,9 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_coordinator::{
-    CollectionId, Fault, UnassignedWork, WorkCommand, WorkItemId, WorkKind, WorkState,
-};
+use quorate_coordinator::{CollectionId, Fault, UnassignedWork, WorkItemId, WorkKind, WorkState};
 use quorate_types::LogTime;
 
 use crate::context::Context;
@@ -64,7 +62,7 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             continue;
         };
 
-        if has_new_verdict(context, item.work) {
+        if context.has_new_verdict(item.work) {
             continue;
         }
         if let Some(verdict) = verdicts::for_load_crashes(item.work, &work_state) {
@@ -128,11 +126,6 @@ fn yields_slot(context: &mut Context<'_>, build: UnassignedWork, state: &WorkSta
     })
 }
 
-fn has_new_verdict(context: &Context<'_>, item: WorkItemId) -> bool {
-    let mut commands = context.commands.iter();
-    commands.any(|command| matches!(command, WorkCommand::SetAside { work, .. } if *work == item))
-}
-
 /// Applies the rule that fits the item's last failure.
 pub(crate) fn choose(
     context: &mut Context<'_>,
@@ -156,7 +149,7 @@ fn can_any_worker_take(context: &Context<'_>, kind: WorkKind) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_coordinator::{QueryCommand, TransferNode, WorkReport, WorkStatus};
+    use quorate_coordinator::{QueryCommand, TransferNode, WorkCommand, WorkReport, WorkStatus};
     use quorate_machine::Command;
     use quorate_types::LogTime;
 

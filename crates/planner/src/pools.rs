@@ -74,7 +74,9 @@ impl PoolPlanner {
                 (self.first, all.must_run_again) = (position, true);
                 limits = &only_placing;
             }
-            let own = plan(pool, now, self.state(pool.name()), limits);
+            let state = self.state(pool.name());
+            state.has_only_targets = pool.has_only_targets();
+            let own = plan(pool, now, state, limits);
             placed += own.placed;
             moved += own.moves - own.placed;
             all.commands

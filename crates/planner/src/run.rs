@@ -7,8 +7,8 @@ use crate::context::Context;
 use crate::limits::Limits;
 use crate::state::PlannerState;
 use crate::{
-    balance, drain, hangs, idle, maintenance, misplaced, placement, queues, standbys, trial, updates,
-    verdicts,
+    balance, drain, hangs, idle, maintenance, misplaced, placement, queues, standbys, targets, trial,
+    updates, verdicts,
 };
 
 /// The result of one planner run.
@@ -39,18 +39,24 @@ pub fn plan(image: &CoordinatorState, now: LogTime, state: &mut PlannerState, li
     commands.extend(maintenance::review(&mut context));
     context.commands.extend(verdicts::for_highest_count(&context));
     verdicts::forget_old_copy_crashes(&mut context);
+    targets::follow(&mut context, state);
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
     }
     let placed = context.moves.len();
     standbys::note_progress(&context, state);
     commands.extend(hangs::time_out(&mut context, state));
-    drain::drain(&mut context, state);
+    // These rules would read many items, and find none that they may move.
+    if !state.has_only_targets {
+        drain::drain(&mut context, state);
+    }
     updates::update(&mut context, state);
-    misplaced::relocate(&mut context, state);
-    trial::start_trials(&mut context, state);
-    queues::share(&mut context, state);
-    balance::balance(&mut context, state);
+    if !state.has_only_targets {
+        misplaced::relocate(&mut context, state);
+        trial::start_trials(&mut context, state);
+        queues::share(&mut context, state);
+        balance::balance(&mut context, state);
+    }
     commands.extend(standbys::maintain(&mut context, state));
     if idle::is_idle(&context, state) {
         state.pauses.clear();

@@ -17,6 +17,7 @@ use crate::containment::{is_tied, next_copy_at, survivors_take_copies_at};
 use crate::context::Context;
 use crate::deadline::{PATIENT_FACTOR, median_slowest_ms};
 use crate::hash::hash;
+use crate::moves::SCAN_MAX;
 use crate::pauses::Pauses;
 use crate::state::PlannerState;
 use crate::takeover;
@@ -114,12 +115,16 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
         return None;
     }
     let (image, now) = (context.image, context.now);
-    let items: u64 = context
-        .workers
-        .live
-        .iter()
-        .map(|worker| worker.count(POOL_KIND))
-        .sum();
+    let few_copies = items_with_few_copies(context);
+    let items = match &few_copies {
+        Some(items) => items.len() as u64,
+        None => context
+            .workers
+            .live
+            .iter()
+            .map(|worker| worker.count(POOL_KIND))
+            .sum(),
+    };
     let earliest = after(state.copies.began_at, PASS_INTERVAL_MS + items / 10);
     if state.copies.after.is_none() && now < earliest {
         context.run_again_at(earliest);
@@ -157,13 +162,21 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
         changes: Vec::new(),
     };
     let mut replacements = Vec::new();
-    for (read, (work, mut item)) in (1..).zip(image.work_items_after(POOL_KIND, scan.after.take())) {
+    let last = scan.after.take();
+    let unread: Box<dyn Iterator<Item = (WorkItemId, WorkState)>> = match few_copies {
+        Some(items) => {
+            let rest = items.into_iter().filter(move |work| Some(*work) > last);
+            Box::new(rest.filter_map(|work| Some((work, image.work_state(work)?))))
+        }
+        None => Box::new(image.work_items_after(POOL_KIND, last)),
+    };
+    for (read, (work, mut item)) in (1..).zip(unread) {
         pass.remove_unusable(work, &mut item, &state.pauses);
         if takeover::deadline(context, state, work, &item).is_some_and(|at| pass.has_reached(at)) {
             replacements.extend(takeover::give_way(context, state, work, &item));
             pass.due_at = now;
         }
-        if !item.is_moving() && !state.active_moves.contains_key(&work) {
+        if !item.is_moving() && item.target.is_none() && !state.active_moves.contains_key(&work) {
             pass.place(work, &item);
         }
         let has_full_command = pass.changes.len() + replacements.len() >= ITEMS_PER_RUN;
@@ -186,6 +199,18 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
     context.run_again_at(scan.due_at.max(after(now, PASS_INTERVAL_MS)));
     context.must_run_again |= scan.after.is_some();
     (!changes.is_empty()).then_some(CoordinatorCommand::Work(WorkCommand::ChangeCopies { changes }))
+}
+
+/// The items that have copies, if no other can need one and they are few. A pass then reads only those.
+fn items_with_few_copies(context: &Context<'_>) -> Option<BTreeSet<WorkItemId>> {
+    let image = context.image;
+    if context.workers.policy.standbys > 0 {
+        return None;
+    }
+    let hosts = image.workers().filter(|worker| worker.copies > 0);
+    let copies = hosts.flat_map(|worker| image.copies(worker.id));
+    let items = Vec::from_iter(copies.take(SCAN_MAX + 1));
+    (items.len() <= SCAN_MAX).then(|| items.into_iter().collect())
 }
 
 fn hosts(context: &Context<'_>, state: &PlannerState) -> Vec<Host> {

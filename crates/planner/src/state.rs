@@ -24,6 +24,8 @@ use crate::progress::{NewReports, ReportedProgress};
 pub struct PlannerState {
     /// Each item of a pool is the only channel of its collection.
     pub(crate) is_pool: bool,
+    /// Whether the program has chosen the place of every item of the pool.
+    pub(crate) has_only_targets: bool,
     pub(crate) pauses: Pauses,
     /// The name, zone and capacity that each worker reported when it opened its current session, by worker id.
     pub(crate) profiles: Vec<(WorkerId, Arc<WorkerProfile>)>,

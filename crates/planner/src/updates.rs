@@ -11,13 +11,19 @@ pub(crate) fn update(context: &mut Context<'_>, state: &mut PlannerState) {
     let (image, mut restarts) = (context.image, Vec::new());
     // The next run continues after a full batch, so that items with a bad payload hide no others.
     for (read, work) in (1..=SCAN_MAX).zip(image.outdated_work(state.update_cursor.take())) {
-        if !context.has_budget(POOL_KIND)
-            || !can_start_move(context, state)
-            || restarts.len() == context.limits.moves_per_command
-        {
+        if restarts.len() == context.limits.moves_per_command {
             break;
         }
-        update_item(context, state, work, &mut restarts);
+        if let Some(item) = image.work_state(work).filter(|item| item.target.is_some()) {
+            // A move to its target brings the new payload. Otherwise no other worker may prepare that.
+            if !item.is_off_target && !item.revoked && !item.is_stopping {
+                restarts.push(work);
+            }
+        } else if context.has_budget(POOL_KIND) && can_start_move(context, state) {
+            update_item(context, state, work, &mut restarts);
+        } else {
+            break;
+        }
         state.update_cursor = (read == SCAN_MAX).then_some(work);
     }
     if !restarts.is_empty() {

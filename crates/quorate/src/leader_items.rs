@@ -3,9 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use prost::Message;
+use quorate_client::Target;
+use quorate_client::v1::ItemTarget;
 use quorate_coordinator::{
-    POOL_ITEMS_MAX, POOLS_BYTES_MAX, PoolView, check_item_value, check_pool_item, pool_item_bytes,
+    POOL_ITEMS_MAX, POOLS_BYTES_MAX, PoolView, check_item_target, check_item_value, check_pool_item,
+    pool_item_bytes,
 };
+use quorate_coordinator_api::in_process::stored_target;
 use quorate_host::BoxFuture;
 use quorate_state::truncated;
 
@@ -26,6 +31,7 @@ pub struct ItemSpec {
     payload: Vec<u8>,
     weight: u64,
     value: Option<Vec<u8>>,
+    first_target: ItemTarget,
 }
 
 impl ItemSpec {
@@ -36,6 +42,7 @@ impl ItemSpec {
             payload: payload.into(),
             weight: 1,
             value: None,
+            first_target: ItemTarget::default(),
         }
     }
 
@@ -51,12 +58,19 @@ impl ItemSpec {
         self
     }
 
+    /// Gives the item this [target](Transaction::set_item_target) if it is new. An existing item keeps its own.
+    pub fn first_target(mut self, target: Target<'_>) -> Self {
+        self.first_target = target.into();
+        self
+    }
+
     fn check(&self, prefix: &str) -> Result<(), String> {
         if !self.key.starts_with(prefix) {
             return Err(format!("its key does not start with {:?}", truncated(prefix)));
         }
         check_pool_item(&self.key, &self.payload, self.weight)
             .and_then(|()| check_item_value(&self.key, self.value.as_deref().unwrap_or_default()))
+            .and_then(|()| check_item_target(&self.key, stored_target((&self.first_target).into()).as_ref()))
             .map_err(|why| why.to_string())
     }
 
@@ -66,6 +80,7 @@ impl ItemSpec {
             let bytes = pool_item_bytes(&self.key, &self.payload) + self.value.as_ref().map_or(0, Vec::len);
             return Some((Step::Put(self), Growth::new(1, 0, bytes)));
         };
+        self.first_target = ItemTarget::default();
         self.value.take_if(|wanted| wanted[..] == stored.value[..]);
         let value_bytes = self.value.as_ref().map_or(stored.value.len(), Vec::len);
         let growth = Growth::new(
@@ -133,7 +148,8 @@ impl Step {
         match self {
             Self::Delete(key) => key.len(),
             Self::Put(item) | Self::SetValueAndPut(item) => {
-                item.key.len() + item.payload.len() + item.value.as_ref().map_or(0, Vec::len)
+                let target_bytes = item.first_target.encoded_len();
+                item.key.len() + item.payload.len() + item.value.as_ref().map_or(0, Vec::len) + target_bytes
             }
             Self::SetValue(key, value) => key.len() + value.len(),
         }
@@ -150,6 +166,9 @@ impl Step {
             Self::Put(item) => {
                 tx.put_item(pool, &item.key, &item.payload, item.weight);
                 set_value(tx, item);
+                if item.first_target.kind.is_some() {
+                    tx.set_item_target(pool, &item.key, (&item.first_target).into());
+                }
             }
             Self::SetValueAndPut(item) => {
                 set_value(tx, item);

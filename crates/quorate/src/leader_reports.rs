@@ -5,13 +5,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_coordinator::PoolView;
 use quorate_coordinator_api::{LastReports, Report};
-use quorate_types::Revision;
 use tokio::time::{Instant, sleep_until};
 
 use crate::leader_guard::LeaderGuard;
 use crate::store::error::StoreError;
+use crate::store::pool_feed::{Interest, Subscription};
 use crate::store::snapshot::Snapshot;
 use crate::yielding::yield_before_error;
 
@@ -28,8 +27,8 @@ pub struct ReportWatch {
     /// The token of each item's owner. It has the same keys as `reports`.
     tokens: BTreeMap<String, Option<u64>>,
     last_reports: Arc<LastReports>,
-    /// The revision of those tokens, and the pool's id then. `None` before the first read.
-    position: Option<(Revision, Option<u64>)>,
+    items: Subscription,
+    has_read: bool,
     next_read: Instant,
 }
 
@@ -63,6 +62,10 @@ impl LeaderGuard {
     /// ```
     #[must_use]
     pub fn watch_reports(&self, pool: &str, prefix: &str) -> ReportWatch {
+        let interest = Interest {
+            prefix: Some(prefix.to_owned()),
+            workers: false,
+        };
         ReportWatch {
             leader: self.clone(),
             pool: pool.to_owned(),
@@ -70,7 +73,8 @@ impl LeaderGuard {
             reports: BTreeMap::new(),
             tokens: BTreeMap::new(),
             last_reports: self.kept_reports().watch_last(pool, prefix),
-            position: None,
+            items: self.store().subscribe_to_pool(pool, interest),
+            has_read: false,
             next_read: Instant::now(),
         }
     }
@@ -109,14 +113,11 @@ impl ReportWatch {
             if self.read()? {
                 return Ok(());
             }
-            let (revision, _) = self.position.unwrap_or_default();
-            let state = self.leader.store().replica.watch(revision.next());
-            let mut state = state.map_err(StoreError::unavailable)?;
             tokio::select! {
                 biased;
                 () = self.leader.lost() => return Err(StoreError::NotLeader),
                 _ = reported.changed() => {}
-                _ = state.next() => {}
+                changed = self.items.changed() => changed?,
             }
         }
     }
@@ -131,9 +132,9 @@ impl ReportWatch {
         if !self.leader.is_valid() {
             return Err(StoreError::NotLeader);
         }
-        let snapshot = self.leader.store().read_local()?;
-        let mut has_changed = self.position.is_none();
-        has_changed |= self.update_items(&snapshot);
+        let (snapshot, relisted) = self.items.take()?;
+        let mut has_changed = !std::mem::replace(&mut self.has_read, true);
+        has_changed |= self.update_items(&snapshot, relisted.map(|relisted| relisted.keys));
         let (kept, term) = (self.leader.kept_reports(), self.leader.term());
         // They are taken after the snapshot, so none is missing whose run has released its item by then.
         let (mut last_reports, pool) = (self.last_reports.take(), snapshot.0.pool(&self.pool));
@@ -159,10 +160,9 @@ impl ReportWatch {
         Ok(has_changed)
     }
 
-    /// Returns whether an item has come or gone.
-    fn update_items(&mut self, snapshot: &Snapshot) -> bool {
+    /// Reads the `changed` items, or else all. Returns whether an item has come or gone.
+    fn update_items(&mut self, snapshot: &Snapshot, changed: Option<BTreeSet<String>>) -> bool {
         let pool = snapshot.0.pool(&self.pool);
-        let changed = pool.as_ref().and_then(|pool| self.changed_keys(pool));
         let keys = changed.unwrap_or_else(|| {
             let listed = pool.iter().flat_map(|pool| pool.items(&self.prefix, None));
             listed
@@ -170,7 +170,6 @@ impl ReportWatch {
                 .chain(self.tokens.keys().cloned())
                 .collect()
         });
-        self.position = Some((snapshot.0.revision(), pool.as_ref().map(PoolView::id)));
         let mut has_changed = false;
         for key in keys {
             if let Some(pool) = pool.as_ref().filter(|pool| pool.has_item(&key)) {
@@ -183,14 +182,6 @@ impl ReportWatch {
             }
         }
         has_changed
-    }
-
-    /// The keys whose items or owners may have changed since the last read. `None` if the history does not tell.
-    fn changed_keys(&self, pool: &PoolView) -> Option<BTreeSet<String>> {
-        let (revision, _) = self.position.filter(|(_, id)| *id == Some(pool.id()))?;
-        let sets = pool.history(revision.next()).ok()?;
-        let keys = sets.flat_map(|set| pool.rerouted_keys(&set));
-        Some(keys.filter(|key| key.starts_with(&self.prefix)).collect())
     }
 }
 

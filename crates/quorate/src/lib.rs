@@ -189,17 +189,20 @@ pub use service::call::Call;
 pub use service::caller::Caller;
 pub use store::error::StoreError;
 pub use store::handle::KeyStore;
-pub use store::item_watch::{ItemChange, ItemWatch};
-pub use store::pool_workers::{WorkerChange, WorkerInfo, WorkerWatch};
+pub use store::item_watch::ItemWatch;
+pub use store::pool_watch::{ItemChange, PoolChanges, PoolWatch, WorkerChange};
+pub use store::pool_workers::WorkerInfo;
 pub use store::read_tables::ReadTables;
 pub use store::snapshot::Snapshot;
 pub use store::table::{Row, Table};
 pub use store::transaction::Transaction;
 pub use store::view::{View, ViewWatch};
 pub use store::watch::{RowChange, TableWatch};
+pub use store::worker_watch::WorkerWatch;
 pub use testing::coordinator::TestCoordinator;
 
 // What the guides, the examples and the documented methods need from other crates.
+pub use quorate_client::Target;
 pub use quorate_client::v1::{PoolItem, PoolPolicy};
 pub use quorate_coordinator_api::Report;
 pub use quorate_etcd::{EtcdVersion, LeasePolicy, LeasePolicyError};

@@ -350,6 +350,8 @@ impl StartOptions {
                 draining: lifecycle.stopping.child_token(),
                 health,
                 quiet_tables: Arc::new(QuietTables::new()),
+                pool_feeds: Arc::default(),
+                runtime: program.clone(),
             };
             let (started, routes) =
                 self.application

@@ -27,7 +27,7 @@ const CLASSES: &[(&str, &str, &str)] = &[
     ("quorate.v1.Pools", "JoinPool",
         "PutPoolItem DeletePoolItem ListPoolItems ListPools ListPoolWorkers DrainPoolWorker RetryPoolItems"),
     ("quorate.v1.PoolRoutes", "WatchRoutes", ""),
-    ("quorate.v1.PoolItems", "", "PutPoolItems PatchPoolItem SetPoolItemWeight"),
+    ("quorate.v1.PoolItems", "", "PutPoolItems PatchPoolItem SetPoolItemTarget SetPoolItemWeight"),
     ("quorate.v1.PoolPolicies", "", "GetPoolPolicy SetPoolPolicy ListPoolStandbys"),
     ("quorate.v1.PoolHealth", "", "ListPoolHealth ListPoolItemHealth"),
     ("quorate.v1.Roles", "Heartbeat Wait List", "Transfer"),

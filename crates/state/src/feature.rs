@@ -99,6 +99,9 @@ pub const QUICK_RETRIES: u32 = 15;
 /// A put of a pool's item can leave its payload or its weight as it is.
 pub const ITEM_PATCHES: u32 = 16;
 
+/// A pool's item can have a target.
+pub const ITEM_TARGETS: u32 = 16;
+
 /// The lowest level at which a leader serves. The levels below it exist only to replay old logs.
 pub const FEATURE_LEVEL_MIN: u32 = 15;
 

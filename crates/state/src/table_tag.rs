@@ -56,10 +56,11 @@ pub enum TableTag {
     WorkCopy = 64,
     CrashedWork = 65,
     OutdatedWork = 66,
+    OffTargetWork = 67,
 }
 
 impl TableTag {
-    pub(crate) const ALL: [Self; 52] = [
+    pub(crate) const ALL: [Self; 53] = [
         Self::Database,
         Self::DatabaseName,
         Self::Collection,
@@ -112,6 +113,7 @@ impl TableTag {
         Self::WorkCopy,
         Self::CrashedWork,
         Self::OutdatedWork,
+        Self::OffTargetWork,
     ];
 
     /// The table of a key.

@@ -27,6 +27,7 @@ fn main() -> Result {
             "docs/build/tutorial.md" => write_tutorial(&out.join("tutorial"), &blocks)?,
             "docs/build/recipes.md" => write_module(&out.join("recipes.rs"), rust)?,
             "docs/build/steering.md" => write_module(&out.join("steering.rs"), rust)?,
+            "docs/build/targets.md" => write_module(&out.join("targets.rs"), rust)?,
             name => {
                 for block in rust {
                     modules += &write_snippet(&out, name, block)?;

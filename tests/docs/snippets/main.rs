@@ -6,6 +6,7 @@ include!(concat!(env!("OUT_DIR"), "/tutorial/src/main.rs"));
 mod context;
 mod recipes;
 mod steering;
+mod targets;
 
 #[allow(unused, non_snake_case, unnameable_test_items, clippy::all)]
 #[deny(deprecated, unused_must_use)]

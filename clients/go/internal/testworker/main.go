@@ -46,6 +46,9 @@ func work(conn *quorate.Conn, name string) {
 	check(err)
 	worker := quorate.Worker{Pool: os.Args[1], Name: name, TTL: ttl, Zone: os.Getenv("ZONE")}
 	worker.AllowOverlap = os.Args[4] == "overlap"
+	if kind, isSet := os.LookupEnv("KIND"); isSet {
+		worker.Labels = map[string]string{"kind": kind}
+	}
 	if os.Getenv("LEAVES_AT_ONCE") == "" {
 		worker.DrainTimeout = 30 * time.Second
 	}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 
 	quorate "quorate/clients/go"
 )
@@ -15,6 +17,10 @@ func route(pool *quorate.Pool) {
 	routes, err := pool.Routes(context.Background())
 	check(err)
 	for keys := bufio.NewScanner(os.Stdin); keys.Scan(); {
+		if strings.HasSuffix(keys.Text(), "/") {
+			fmt.Println(strings.Join(tryReplicas(routes, keys.Text()), " "))
+			continue
+		}
 		owner, err := routes.Owner(context.Background(), keys.Text())
 		if errors.Is(err, quorate.ErrNoSuchItem) {
 			fmt.Println("missing")
@@ -23,4 +29,18 @@ func route(pool *quorate.Pool) {
 		check(err)
 		fmt.Println(owner.Name, owner.Token)
 	}
+}
+
+// tryReplicas lets each owner under the prefix refuse one call, and returns their keys.
+func tryReplicas(routes *quorate.Routes, prefix string) (tried []string) {
+	owners, err := routes.NextOwners(context.Background(), prefix, nil)
+	check(err)
+	check(routes.CallAny(context.Background(), prefix, func(_ context.Context, owner quorate.Owner) error {
+		if tried = append(tried, owner.Key); len(tried) < len(owners) {
+			return quorate.ErrNotExecuted
+		}
+		return nil
+	}))
+	slices.Sort(tried)
+	return tried
 }

@@ -264,6 +264,8 @@ type PoolItem struct {
 	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	Deleted       bool                   `protobuf:"varint,10,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	Value         []byte                 `protobuf:"bytes,11,opt,name=value,proto3" json:"value,omitempty"`
+	Target        *ItemTarget            `protobuf:"bytes,13,opt,name=target,proto3" json:"target,omitempty"`
+	WaitsFor      string                 `protobuf:"bytes,14,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +377,72 @@ func (x *PoolItem) GetValue() []byte {
 	return nil
 }
 
+func (x *PoolItem) GetTarget() *ItemTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *PoolItem) GetWaitsFor() string {
+	if x != nil {
+		return x.WaitsFor
+	}
+	return ""
+}
+
+type ItemTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Worker        *string                `protobuf:"bytes,1,opt,name=worker,proto3,oneof" json:"worker,omitempty"`
+	Wait          *string                `protobuf:"bytes,2,opt,name=wait,proto3,oneof" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemTarget) Reset() {
+	*x = ItemTarget{}
+	mi := &file_quorate_goclient_listing_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemTarget) ProtoMessage() {}
+
+func (x *ItemTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_listing_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ItemTarget.ProtoReflect.Descriptor instead.
+func (*ItemTarget) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_listing_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ItemTarget) GetWorker() string {
+	if x != nil && x.Worker != nil {
+		return *x.Worker
+	}
+	return ""
+}
+
+func (x *ItemTarget) GetWait() string {
+	if x != nil && x.Wait != nil {
+		return *x.Wait
+	}
+	return ""
+}
+
 var File_quorate_goclient_listing_proto protoreflect.FileDescriptor
 
 const file_quorate_goclient_listing_proto_rawDesc = "" +
@@ -391,7 +459,7 @@ const file_quorate_goclient_listing_proto_rawDesc = "" +
 	"\x15ListPoolItemsResponse\x120\n" +
 	"\x05items\x18\x01 \x03(\v2\x1a.quorate.goclient.PoolItemR\x05items\x12\x1d\n" +
 	"\n" +
-	"next_token\x18\x02 \x01(\tR\tnextToken\"\xae\x03\n" +
+	"next_token\x18\x02 \x01(\tR\tnextToken\"\x81\x04\n" +
 	"\bPoolItem\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12\x16\n" +
@@ -404,14 +472,22 @@ const file_quorate_goclient_listing_proto_rawDesc = "" +
 	"\x05error\x18\t \x01(\tR\x05error\x12\x18\n" +
 	"\adeleted\x18\n" +
 	" \x01(\bR\adeleted\x12\x14\n" +
-	"\x05value\x18\v \x01(\fR\x05value\"~\n" +
+	"\x05value\x18\v \x01(\fR\x05value\x124\n" +
+	"\x06target\x18\r \x01(\v2\x1c.quorate.goclient.ItemTargetR\x06target\x12\x1b\n" +
+	"\twaits_for\x18\x0e \x01(\tR\bwaitsFor\"~\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_WAITING\x10\x01\x12\x11\n" +
 	"\rSTATE_LOADING\x10\x02\x12\x0f\n" +
 	"\vSTATE_READY\x10\x03\x12\x12\n" +
 	"\x0eSTATE_STOPPING\x10\x04\x12\x13\n" +
-	"\x0fSTATE_SET_ASIDE\x10\x05B\"Z quorate/clients/go/internal/wireb\x06proto3"
+	"\x0fSTATE_SET_ASIDE\x10\x05\"V\n" +
+	"\n" +
+	"ItemTarget\x12\x1b\n" +
+	"\x06worker\x18\x01 \x01(\tH\x00R\x06worker\x88\x01\x01\x12\x17\n" +
+	"\x04wait\x18\x02 \x01(\tH\x01R\x04wait\x88\x01\x01B\t\n" +
+	"\a_workerB\a\n" +
+	"\x05_waitB\"Z quorate/clients/go/internal/wireb\x06proto3"
 
 var (
 	file_quorate_goclient_listing_proto_rawDescOnce sync.Once
@@ -426,23 +502,25 @@ func file_quorate_goclient_listing_proto_rawDescGZIP() []byte {
 }
 
 var file_quorate_goclient_listing_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_quorate_goclient_listing_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_quorate_goclient_listing_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_quorate_goclient_listing_proto_goTypes = []any{
 	(PoolItem_State)(0),           // 0: quorate.goclient.PoolItem.State
 	(*Page)(nil),                  // 1: quorate.goclient.Page
 	(*ListPoolItemsRequest)(nil),  // 2: quorate.goclient.ListPoolItemsRequest
 	(*ListPoolItemsResponse)(nil), // 3: quorate.goclient.ListPoolItemsResponse
 	(*PoolItem)(nil),              // 4: quorate.goclient.PoolItem
+	(*ItemTarget)(nil),            // 5: quorate.goclient.ItemTarget
 }
 var file_quorate_goclient_listing_proto_depIdxs = []int32{
 	1, // 0: quorate.goclient.ListPoolItemsRequest.page:type_name -> quorate.goclient.Page
 	4, // 1: quorate.goclient.ListPoolItemsResponse.items:type_name -> quorate.goclient.PoolItem
 	0, // 2: quorate.goclient.PoolItem.state:type_name -> quorate.goclient.PoolItem.State
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	5, // 3: quorate.goclient.PoolItem.target:type_name -> quorate.goclient.ItemTarget
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_quorate_goclient_listing_proto_init() }
@@ -450,13 +528,14 @@ func file_quorate_goclient_listing_proto_init() {
 	if File_quorate_goclient_listing_proto != nil {
 		return
 	}
+	file_quorate_goclient_listing_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorate_goclient_listing_proto_rawDesc), len(file_quorate_goclient_listing_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

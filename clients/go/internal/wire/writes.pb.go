@@ -537,11 +537,207 @@ func (x *SetPoolItemWeightResponse) GetFound() bool {
 	return false
 }
 
+type PatchPoolItemRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pool          string                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3,oneof" json:"payload,omitempty"`
+	Weight        *uint64                `protobuf:"varint,4,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
+	Request       *RequestId             `protobuf:"bytes,5,opt,name=request,proto3" json:"request,omitempty"`
+	Target        *ItemTarget            `protobuf:"bytes,6,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PatchPoolItemRequest) Reset() {
+	*x = PatchPoolItemRequest{}
+	mi := &file_quorate_goclient_writes_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PatchPoolItemRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PatchPoolItemRequest) ProtoMessage() {}
+
+func (x *PatchPoolItemRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_writes_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PatchPoolItemRequest.ProtoReflect.Descriptor instead.
+func (*PatchPoolItemRequest) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_writes_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PatchPoolItemRequest) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *PatchPoolItemRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *PatchPoolItemRequest) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *PatchPoolItemRequest) GetWeight() uint64 {
+	if x != nil && x.Weight != nil {
+		return *x.Weight
+	}
+	return 0
+}
+
+func (x *PatchPoolItemRequest) GetRequest() *RequestId {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *PatchPoolItemRequest) GetTarget() *ItemTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+type SetPoolItemTargetRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pool          string                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Target        *ItemTarget            `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
+	Request       *RequestId             `protobuf:"bytes,4,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPoolItemTargetRequest) Reset() {
+	*x = SetPoolItemTargetRequest{}
+	mi := &file_quorate_goclient_writes_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPoolItemTargetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPoolItemTargetRequest) ProtoMessage() {}
+
+func (x *SetPoolItemTargetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_writes_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPoolItemTargetRequest.ProtoReflect.Descriptor instead.
+func (*SetPoolItemTargetRequest) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_writes_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SetPoolItemTargetRequest) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *SetPoolItemTargetRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SetPoolItemTargetRequest) GetTarget() *ItemTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *SetPoolItemTargetRequest) GetRequest() *RequestId {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type SetPoolItemTargetResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Found         bool                   `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPoolItemTargetResponse) Reset() {
+	*x = SetPoolItemTargetResponse{}
+	mi := &file_quorate_goclient_writes_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPoolItemTargetResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPoolItemTargetResponse) ProtoMessage() {}
+
+func (x *SetPoolItemTargetResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quorate_goclient_writes_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPoolItemTargetResponse.ProtoReflect.Descriptor instead.
+func (*SetPoolItemTargetResponse) Descriptor() ([]byte, []int) {
+	return file_quorate_goclient_writes_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *SetPoolItemTargetResponse) GetFound() bool {
+	if x != nil {
+		return x.Found
+	}
+	return false
+}
+
 var File_quorate_goclient_writes_proto protoreflect.FileDescriptor
 
 const file_quorate_goclient_writes_proto_rawDesc = "" +
 	"\n" +
-	"\x1dquorate/goclient/writes.proto\x12\x10quorate.goclient\".\n" +
+	"\x1dquorate/goclient/writes.proto\x12\x10quorate.goclient\x1a\x1equorate/goclient/listing.proto\".\n" +
 	"\x0fRegisterRequest\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\fR\bclientId\"3\n" +
 	"\x10RegisterResponse\x12\x1f\n" +
@@ -575,6 +771,23 @@ const file_quorate_goclient_writes_proto_rawDesc = "" +
 	"\x06weight\x18\x03 \x01(\x04R\x06weight\x125\n" +
 	"\arequest\x18\x04 \x01(\v2\x1b.quorate.goclient.RequestIdR\arequest\"1\n" +
 	"\x19SetPoolItemWeightResponse\x12\x14\n" +
+	"\x05found\x18\x01 \x01(\bR\x05found\"\xfc\x01\n" +
+	"\x14PatchPoolItemRequest\x12\x12\n" +
+	"\x04pool\x18\x01 \x01(\tR\x04pool\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x12\x1d\n" +
+	"\apayload\x18\x03 \x01(\fH\x00R\apayload\x88\x01\x01\x12\x1b\n" +
+	"\x06weight\x18\x04 \x01(\x04H\x01R\x06weight\x88\x01\x01\x125\n" +
+	"\arequest\x18\x05 \x01(\v2\x1b.quorate.goclient.RequestIdR\arequest\x124\n" +
+	"\x06target\x18\x06 \x01(\v2\x1c.quorate.goclient.ItemTargetR\x06targetB\n" +
+	"\n" +
+	"\b_payloadB\t\n" +
+	"\a_weight\"\xad\x01\n" +
+	"\x18SetPoolItemTargetRequest\x12\x12\n" +
+	"\x04pool\x18\x01 \x01(\tR\x04pool\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x124\n" +
+	"\x06target\x18\x03 \x01(\v2\x1c.quorate.goclient.ItemTargetR\x06target\x125\n" +
+	"\arequest\x18\x04 \x01(\v2\x1b.quorate.goclient.RequestIdR\arequest\"1\n" +
+	"\x19SetPoolItemTargetResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05foundB\"Z quorate/clients/go/internal/wireb\x06proto3"
 
 var (
@@ -589,7 +802,7 @@ func file_quorate_goclient_writes_proto_rawDescGZIP() []byte {
 	return file_quorate_goclient_writes_proto_rawDescData
 }
 
-var file_quorate_goclient_writes_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_quorate_goclient_writes_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_quorate_goclient_writes_proto_goTypes = []any{
 	(*RegisterRequest)(nil),           // 0: quorate.goclient.RegisterRequest
 	(*RegisterResponse)(nil),          // 1: quorate.goclient.RegisterResponse
@@ -600,18 +813,26 @@ var file_quorate_goclient_writes_proto_goTypes = []any{
 	(*PoolItemSpec)(nil),              // 6: quorate.goclient.PoolItemSpec
 	(*SetPoolItemWeightRequest)(nil),  // 7: quorate.goclient.SetPoolItemWeightRequest
 	(*SetPoolItemWeightResponse)(nil), // 8: quorate.goclient.SetPoolItemWeightResponse
+	(*PatchPoolItemRequest)(nil),      // 9: quorate.goclient.PatchPoolItemRequest
+	(*SetPoolItemTargetRequest)(nil),  // 10: quorate.goclient.SetPoolItemTargetRequest
+	(*SetPoolItemTargetResponse)(nil), // 11: quorate.goclient.SetPoolItemTargetResponse
+	(*ItemTarget)(nil),                // 12: quorate.goclient.ItemTarget
 }
 var file_quorate_goclient_writes_proto_depIdxs = []int32{
-	2, // 0: quorate.goclient.PutPoolItemRequest.request:type_name -> quorate.goclient.RequestId
-	2, // 1: quorate.goclient.DeletePoolItemRequest.request:type_name -> quorate.goclient.RequestId
-	6, // 2: quorate.goclient.PutPoolItemsRequest.items:type_name -> quorate.goclient.PoolItemSpec
-	2, // 3: quorate.goclient.PutPoolItemsRequest.request:type_name -> quorate.goclient.RequestId
-	2, // 4: quorate.goclient.SetPoolItemWeightRequest.request:type_name -> quorate.goclient.RequestId
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2,  // 0: quorate.goclient.PutPoolItemRequest.request:type_name -> quorate.goclient.RequestId
+	2,  // 1: quorate.goclient.DeletePoolItemRequest.request:type_name -> quorate.goclient.RequestId
+	6,  // 2: quorate.goclient.PutPoolItemsRequest.items:type_name -> quorate.goclient.PoolItemSpec
+	2,  // 3: quorate.goclient.PutPoolItemsRequest.request:type_name -> quorate.goclient.RequestId
+	2,  // 4: quorate.goclient.SetPoolItemWeightRequest.request:type_name -> quorate.goclient.RequestId
+	2,  // 5: quorate.goclient.PatchPoolItemRequest.request:type_name -> quorate.goclient.RequestId
+	12, // 6: quorate.goclient.PatchPoolItemRequest.target:type_name -> quorate.goclient.ItemTarget
+	12, // 7: quorate.goclient.SetPoolItemTargetRequest.target:type_name -> quorate.goclient.ItemTarget
+	2,  // 8: quorate.goclient.SetPoolItemTargetRequest.request:type_name -> quorate.goclient.RequestId
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_quorate_goclient_writes_proto_init() }
@@ -619,13 +840,15 @@ func file_quorate_goclient_writes_proto_init() {
 	if File_quorate_goclient_writes_proto != nil {
 		return
 	}
+	file_quorate_goclient_listing_proto_init()
+	file_quorate_goclient_writes_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorate_goclient_writes_proto_rawDesc), len(file_quorate_goclient_writes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4,6 +4,8 @@
 runs them. `Coordinator` and `Session` are for the workers of a vector database.
 """
 
+from quorate.v1.pool_pb2 import ItemTarget
+
 from .assignments import Handler, Job
 from .channel import LeaderChannel
 from .config import Login, Tls
@@ -26,6 +28,7 @@ __all__ = [
     "HandlerTest",
     "Item",
     "ItemCopy",
+    "ItemTarget",
     "Job",
     "LeaderChannel",
     "Login",

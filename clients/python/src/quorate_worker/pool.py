@@ -5,6 +5,7 @@ import logging
 import math
 import os
 import threading
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from quorate.v1.pool_pb2 import OpenPoolSession
@@ -44,6 +45,8 @@ class PoolWorker:
 
     `capacity` is this worker's share of the weight, relative to other workers. `address` is listed with its items.
     `zone` is its failure domain, in at most 63 visible ASCII characters. Standbys avoid their owner's zone.
+    `labels` describe it to the program that sets targets, for example `{"kind": "gpu"}`. A worker may have 32. A key and
+    its value have at most 199 visible ASCII characters together, none of them `=`.
 
     A cancelled handler has `stop_timeout` seconds to end. After that, `run` raises `StopTimeout` if the worker has lost the
     item or is leaving. The item is never reported as stopped. `None` means 30 s for a lost item, and no limit for a
@@ -64,13 +67,19 @@ class PoolWorker:
         stop_timeout: float | None = None,
         exit_if_stuck: bool = True,
         zone: str = "",
+        labels: Mapping[str, str] | None = None,
     ) -> None:
         if not 1 <= ttl <= 86_400:
             raise ValueError(f"the TTL must be between 1 and 86400 seconds, not {ttl}")
         if stop_timeout is not None and not stop_timeout > 0:
             raise ValueError(f"the stop timeout must be positive or None, not {stop_timeout}")
         self._allow_overlap, self._exit_if_stuck = allow_overlap, exit_if_stuck
-        self._channel, self._stop_timeout, self._zone = channel, stop_timeout, zone
+        self._channel, self._stop_timeout = channel, stop_timeout
+        self._description = tuple(
+            ("quorate-label-bin", f"{key}={value}".encode()) for key, value in (labels or {}).items()
+        )
+        if zone:
+            self._description += (("quorate-zone-bin", zone.encode()),)
         self._session: PoolSession | None = None
         self._opening = OpenPoolSession(
             pool=pool, name=name, ttl_ms=round(ttl * 1000), capacity=capacity, address=address
@@ -109,7 +118,7 @@ class PoolWorker:
         limit = math.inf
         while not self._drain_within.done():
             self._session = PoolSession(
-                self._opening, handler, self._stop_timeout, self._zone, prepares, self._allow_overlap
+                self._opening, handler, self._stop_timeout, self._description, prepares, self._allow_overlap
             )
             self._session.runs.limit = limit
             await self._run_session(self._session)

@@ -7,12 +7,15 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from quorate.v1.common_pb2 import Page
 from quorate.v1.pool_pb2 import (
     DeletePoolItemRequest,
+    ItemTarget,
     ListPoolItemsRequest,
     ListPoolItemsResponse,
+    PatchPoolItemRequest,
     PoolItem,
     PoolItemSpec,
     PutPoolItemRequest,
     PutPoolItemsRequest,
+    SetPoolItemTargetRequest,
     SetPoolItemWeightRequest,
 )
 from quorate.v1.pool_pb2_grpc import PoolItemsStub, PoolsStub
@@ -64,6 +67,21 @@ class Pool:
         """Creates or replaces an item. A new payload restarts the item with a new token; a new weight does not."""
         request = PutPoolItemRequest(pool=self._name, key=key, payload=payload, weight=weight)
         await self._channel._writes.send(lambda route: PoolsStub(route.channel).PutPoolItem, request)
+
+    async def put_at(self, key: str, payload: bytes = b"", weight: int = 1, *, target: ItemTarget) -> None:
+        """Like `put` and `set_target` in one step, so that a new item starts nowhere else."""
+        request = PatchPoolItemRequest(pool=self._name, key=key, payload=payload, weight=weight, target=target)
+        await self._channel._writes.send(lambda route: PoolItemsStub(route.channel).PatchPoolItem, request)
+
+    async def set_target(self, key: str, target: ItemTarget) -> bool:
+        """Sets where an item must run, and returns whether the item exists. Needs feature level 16.
+
+        `ItemTarget(worker="w7")` names a worker, `ItemTarget(wait="no worker has 90 GB")` stops the item, and
+        `ItemTarget()` lets the cluster choose. Later puts keep the target. The call does not wait for the item to move.
+        """
+        request = SetPoolItemTargetRequest(pool=self._name, key=key, target=target)
+        response = await self._channel._writes.send(lambda to: PoolItemsStub(to.channel).SetPoolItemTarget, request)
+        return response.found
 
     async def put_all(self, items: Iterable[tuple[str, bytes, int]]) -> None:
         """Puts each (key, payload, weight). Of two with one key, the later counts. Needs feature level 13.

@@ -125,7 +125,7 @@ class PoolSession:
         opening: OpenPoolSession,
         handler: ItemHandler,
         stop_timeout: float | None,
-        zone: str,
+        description: Headers,
         prepares: bool,
         allow_overlap: bool = False,
     ) -> None:
@@ -133,8 +133,7 @@ class PoolSession:
         table = CopyTable if prepares else RunTable
         self.runs = table(handler, self._wake_outbox, self._ttl if self._keeps_deadline else None, stop_timeout)
         self._headers: Headers = (("quorate-prepares", "1"), ("quorate-reports-takeover", "1")) if prepares else ()
-        if zone:
-            self._headers += (("quorate-zone-bin", zone.encode()),)
+        self._headers += description
         self.drained: asyncio.Future[None] = asyncio.Future()
         self._opening = JoinPoolRequest(open=opening)
         self._opening.open.takes_batches = True

@@ -1,6 +1,7 @@
 """Keeps a copy of a pool's routes up to date from one replica after another, by the rules of pool_routes.proto."""
 
 import asyncio
+import bisect
 import logging
 import random
 import time
@@ -39,6 +40,8 @@ class RouteTable:
     def __init__(self, topology: Topology, token: Token | None, pool: str) -> None:
         # An item without a ready owner has None.
         self.items: dict[str, Owner | None] = {}
+        # The keys of `items` in order. None until a prefix is used, so that other routers do not pay for it.
+        self._keys: list[str] | None = None
         self.position = b""
         self.current_at = self._warned_at = time.monotonic()
         self._topology, self._token, self._pool = topology, token, pool
@@ -50,6 +53,13 @@ class RouteTable:
 
     def token(self, key: str) -> int:
         return owner.token if (owner := self.items.get(key)) else 0
+
+    def ready_under(self, prefix: str) -> list[Owner]:
+        if self._keys is None:
+            self._keys = sorted(self.items)
+        first = bisect.bisect_left(self._keys, prefix)
+        end = bisect.bisect_right(self._keys, prefix, first, key=lambda key: key[: len(prefix)])
+        return [owner for key in self._keys[first:end] if (owner := self.items[key])]
 
     async def wait(self, condition: Callable[[], object]) -> None:
         while not self.task.done():
@@ -135,6 +145,14 @@ class RouteTable:
                 deleted.add(key)
             if response.position:
                 break
+        if items is not self.items:
+            self._keys = None
+        elif self._keys is not None:
+            for key in (items.keys() & deleted) - changes.keys():
+                del self._keys[bisect.bisect_left(self._keys, key)]
+            for key in changes:
+                if key not in items:
+                    bisect.insort(self._keys, key)
         for key in deleted:
             items.pop(key, None)
         items.update(changes)

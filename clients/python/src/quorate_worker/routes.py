@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import random
 import time
 from collections.abc import Awaitable, Callable
 
@@ -59,6 +60,48 @@ class Routes:
             if finished := await self._repeat(key, attempt, retry_on):
                 return finished.result()
 
+    async def call_any[Result](self, prefix: str, attempt: Callable[[Owner], Awaitable[Result]]) -> Result:
+        """Like `call`, with the owner of any item whose key starts with `prefix`, such as the replicas of a model.
+
+        It chooses at random, and takes another after an attempt that raises `NotExecuted`. It waits while none is
+        ready. An attempt runs on when its item moves or is deleted, so that a worker can finish its requests.
+        """
+        return await self._repeat_any(prefix, attempt, NotExecuted)
+
+    async def call_any_idempotent[Result](
+        self,
+        prefix: str,
+        attempt: Callable[[Owner], Awaitable[Result]],
+        *,
+        retry_on: type[Exception] | tuple[type[Exception], ...],
+    ) -> Result:
+        """Like `call_any`, for a request that is safe to execute twice.
+
+        It takes another owner after an attempt that raises one of `retry_on`. It cancels and repeats an attempt whose
+        owner is no longer ready, if another one is.
+        """
+
+        async def attempt_while_ready(owner: Owner) -> asyncio.Future[Result] | None:
+            def is_obsolete() -> bool:
+                return self.get(owner.key) != owner and bool(self.owners(prefix))
+
+            if finished := await self._run_until(is_obsolete, attempt(owner)):
+                finished.result()
+            return finished
+
+        while True:
+            if finished := await self._repeat_any(prefix, attempt_while_ready, retry_on):
+                return finished.result()
+
+    def owners(self, prefix: str) -> list[Owner]:
+        """The ready owners of the items whose keys start with `prefix`, by key, without waiting."""
+        return self._table.ready_under(prefix)
+
+    async def next_owners(self, prefix: str, known: list[Owner]) -> list[Owner]:
+        """Waits until `owners` differs from `known`, and returns it."""
+        await self._table.wait(lambda: self.owners(prefix) != known)
+        return self.owners(prefix)
+
     def get(self, key: str) -> Owner | None:
         """The item's ready owner, without waiting. An item has none while it moves."""
         return self._table.items.get(key)
@@ -104,6 +147,37 @@ class Routes:
             except retry_on:
                 # In here, so that the traceback of a timeout shows the failure.
                 owner = await self.next_owner(owner)
+
+    async def _repeat_any[Result](
+        self,
+        prefix: str,
+        attempt: Callable[[Owner], Awaitable[Result]],
+        retry_on: type[Exception] | tuple[type[Exception], ...],
+    ) -> Result:
+        failed: set[Owner] = set()
+        owner = await self._choose(prefix, failed)
+        while True:
+            try:
+                return await attempt(owner)
+            except retry_on:
+                failed.add(owner)
+                # In here, so that the traceback of a timeout shows the failure.
+                owner = await self._choose(prefix, failed)
+
+    async def _choose(self, prefix: str, failed: set[Owner]) -> Owner:
+        """An owner that has failed is chosen again only after a pause in which no other has become ready."""
+
+        def untried() -> list[Owner]:
+            return [owner for owner in self.owners(prefix) if owner not in failed]
+
+        if failed:
+            try:
+                async with asyncio.timeout(SAME_OWNER_PAUSE_SECONDS):
+                    await self._table.wait(untried)
+            except TimeoutError:
+                failed.clear()
+        await self._table.wait(untried)
+        return random.choice(untried())
 
     async def _confirm_missing(self, key: str) -> None:
         """Only the leader can tell a missing item from one that was just put."""

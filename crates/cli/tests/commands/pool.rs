@@ -68,6 +68,42 @@ async fn a_policy_is_set_in_parts_obeyed_and_reset() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_move_sets_a_target_for_which_a_drain_waits() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let run = |line: &str| cluster.succeeds(&words(line));
+    assert!(cluster.fails(&words("pool move p k b")).contains("has no item"));
+    run("pool put p k");
+    run("pool move p k b");
+    let join = async |name| {
+        let worker = Worker::pool(&client, "p", name).zone("east").label("kind", "gpu");
+        worker.ttl(HOUR).start(serve).await.unwrap()
+    };
+    let _a = join("a").await;
+    let item = cluster.json(&words("pool items p"));
+    assert!(item["target"] == "b" && item["waits_for"] != "", "{item}");
+    let _b = join("b").await;
+    wait_for_owners(&client, "p", &["b"]).await;
+    let workers = run("pool workers p");
+    assert!(
+        workers.contains("east") && workers.contains("kind=gpu"),
+        "{workers}"
+    );
+
+    assert!(run("pool drain p b").contains(r#"until they get a new target: "k""#));
+    assert!(
+        cluster
+            .fails(&words("pool drain p b --wait --deadline-ms 3s"))
+            .contains(r#"new target: "k""#)
+    );
+    run("pool move p k --stop maintenance");
+    run("pool drain p b --wait");
+    assert!(run("pool items p").contains("maintenance"));
+    run("pool move p k --clear");
+    wait_for_owners(&client, "p", &["a"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_put_changes_only_what_it_names() {
     let cluster = TestCluster::start(1).await;
     let pool = cluster.local.client().unwrap().pool("p");

@@ -1,6 +1,7 @@
 //! The routing table of a pool. See docs/build/pools.md.
 
 mod attempt;
+mod callee;
 mod sync;
 mod table;
 
@@ -14,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::error::{Error, Outcome};
 use crate::pool::Pool;
 pub use attempt::AttemptError;
+use callee::Callee;
 pub use table::Owner;
 use table::Table;
 
@@ -69,7 +71,7 @@ impl Routes {
     where
         F: Future<Output = Result<T, AttemptError>>,
     {
-        self.call_until_done(key, false, attempt).await
+        self.call_until_done(Callee::Item(key), false, attempt).await
     }
 
     /// Like [`Self::call`], for a request that is safe to execute twice. It repeats `attempt` after every `Err`, and
@@ -83,12 +85,39 @@ impl Routes {
         E: Display,
         F: Future<Output = Result<T, E>>,
     {
-        self.call_until_done(key, true, attempt).await
+        self.call_until_done(Callee::Item(key), true, attempt).await
+    }
+
+    /// Like [`Self::call`], with the owner of any item whose key starts with `prefix`, such as the replicas of a model.
+    /// It chooses at random, and takes another after an attempt that was not executed. It waits while none is ready.
+    ///
+    /// An attempt runs on when its item moves or is deleted, so that a worker can finish its requests.
+    pub async fn call_any<T, F>(&self, prefix: &str, attempt: impl FnMut(Owner) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, AttemptError>>,
+    {
+        self.call_until_done(Callee::AnyUnder(prefix), false, attempt)
+            .await
+    }
+
+    /// Like [`Self::call_any`], for a request that is safe to execute twice. It takes another owner after every `Err`.
+    /// It drops an attempt whose owner is no longer ready, if another one is.
+    pub async fn call_any_idempotent<T, E, F>(
+        &self,
+        prefix: &str,
+        attempt: impl FnMut(Owner) -> F,
+    ) -> Result<T, Error>
+    where
+        E: Display,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.call_until_done(Callee::AnyUnder(prefix), true, attempt)
+            .await
     }
 
     async fn call_until_done<T, E, F>(
         &self,
-        key: &str,
+        callee: Callee<'_>,
         is_idempotent: bool,
         mut attempt: impl FnMut(Owner) -> F,
     ) -> Result<T, Error>
@@ -98,9 +127,10 @@ impl Routes {
     {
         let mut last_error: Option<AttemptError> = None;
         let attempts = async {
+            let mut failed = Vec::new();
             loop {
-                let owner = self.wait_for_owner(key).await?;
-                let token = owner.token;
+                let owner = callee.next_owner(self, &mut failed).await?;
+                let tried = (owner.key.clone(), owner.token);
                 last_error = Some("no response".into());
                 let failure: AttemptError = tokio::select! {
                     biased;
@@ -108,7 +138,7 @@ impl Routes {
                         Ok(response) => return Ok(response),
                         Err(error) => error.into(),
                     },
-                    Ok(()) = self.wait(|table| table.token(key) > Some(token) || !table.has(key)) => {
+                    Ok(()) = self.wait(|table| callee.gives_up(table, &tried, is_idempotent)) => {
                         "the item moved or was deleted before its owner responded".into()
                     }
                 };
@@ -116,18 +146,18 @@ impl Routes {
                     last_error = None;
                     return Err(Error::Unavailable {
                         outcome: Outcome::Unknown,
-                        why: format!("the call to the owner of {key:?} failed: {}", failure.why),
+                        why: format!("the call to the owner of {:?} failed: {}", tried.0, failure.why),
                     });
                 }
                 last_error = Some(failure);
-                self.pause(key, token).await;
+                failed.push(tried);
             }
         };
         let result = timeout(self.pool.handle.call_timeout(), attempts).await;
         match (result, last_error) {
             (Ok(Err(Error::Unavailable { .. })), Some(last)) => Err(Error::closed(last.outcome)),
             (Ok(result), _) => result,
-            (Err(_), last) => Err(self.timed_out(&format!("no owner served {key:?}"), last)),
+            (Err(_), last) => Err(self.timed_out(&format!("no owner served {callee}"), last)),
         }
     }
 
@@ -135,6 +165,22 @@ impl Routes {
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Owner> {
         self.table.borrow().owner(key)
+    }
+
+    /// The ready owners of the items whose keys start with `prefix`, by key, without waiting.
+    #[must_use]
+    pub fn owners(&self, prefix: &str) -> Vec<Owner> {
+        let table = self.table.borrow();
+        let owners = table.ready_under(prefix).filter_map(|(key, _)| table.owner(key));
+        owners.collect()
+    }
+
+    /// Waits until [`Self::owners`] differs from `known`, and returns it. This wait has no deadline.
+    pub async fn next_owners(&self, prefix: &str, known: &[Owner]) -> Result<Vec<Owner>, Error> {
+        let known = Vec::from_iter(known.iter().map(|owner| (owner.key.as_str(), owner.token)));
+        self.wait(|table| table.ready_under(prefix).ne(known.iter().copied()))
+            .await?;
+        Ok(self.owners(prefix))
     }
 
     /// Waits until the item has a ready owner.

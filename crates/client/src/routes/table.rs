@@ -1,6 +1,7 @@
 //! The local copy of a pool's routes.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_api::v1;
@@ -32,7 +33,7 @@ enum Entry {
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    items: HashMap<String, Entry>,
+    items: BTreeMap<String, Entry>,
     /// `None` until the first snapshot is complete.
     pub(super) current_at: Option<Instant>,
     /// Why the last stream ended, unless the table has been current since.
@@ -64,6 +65,19 @@ impl Table {
         })
     }
 
+    /// The key and the token of each item under `prefix` that has a ready owner, by key.
+    pub(super) fn ready_under(&self, prefix: &str) -> impl Iterator<Item = (&str, u64)> {
+        let from_prefix = self
+            .items
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from_prefix
+            .take_while(move |(key, _)| key.starts_with(prefix))
+            .filter_map(|(key, entry)| match entry {
+                Entry::Ready(_, token) => Some((key.as_str(), *token)),
+                _ => None,
+            })
+    }
+
     pub(super) fn apply(&mut self, changes: Changes, current: bool) {
         if changes.snapshot {
             self.items = changes.items;
@@ -85,7 +99,7 @@ impl Table {
 #[derive(Default)]
 pub(super) struct Changes {
     snapshot: bool,
-    items: HashMap<String, Entry>,
+    items: BTreeMap<String, Entry>,
 }
 
 impl Changes {

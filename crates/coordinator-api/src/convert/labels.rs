@@ -86,7 +86,7 @@ pub(crate) fn zone(metadata: &MetadataMap) -> Result<String, String> {
 }
 
 /// The labels with which a pool's worker has joined.
-pub fn worker_labels(worker: &Worker) -> BTreeMap<String, String> {
+pub(crate) fn worker_labels(worker: &Worker) -> BTreeMap<String, String> {
     let labels = worker
         .capacity
         .keys()

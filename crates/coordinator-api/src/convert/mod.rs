@@ -18,6 +18,7 @@ pub(crate) mod read;
 pub(crate) mod role;
 pub(crate) mod session;
 pub(crate) mod table_rows;
+pub(crate) mod target;
 pub(crate) mod vector;
 pub(crate) mod watch;
 pub(crate) mod worker;

@@ -4,17 +4,18 @@ use quorate_api::v1;
 use quorate_api::v1::pool_item::State;
 use quorate_coordinator::{
     POOL_KIND, POOL_WEIGHT_MAX, POOL_WORKER_KIND, PoolChange, PoolItem, PoolView, STRICT_CAPACITY, Session,
-    WorkerFaults, check_pool_item,
+    check_pool_item,
 };
 use quorate_machine::{CheckedTxn, Command};
 use quorate_state::truncated;
 use quorate_types::limits::{ITEM_REPORT_BYTES_MAX, ITEM_REPORTS_PER_BATCH_MAX, NAME_BYTES_MAX};
 
+use super::labels::worker_labels;
 use super::proto::IntoProto;
 use super::read::{impl_reads, name_lengths};
 use super::session::{self, OpenRequest};
 use super::write::{Proposal, request_id};
-use super::{Malformed, check_size, page, valid_name};
+use super::{Malformed, check_size, page, target, valid_name};
 use crate::limits::BATCH_ITEMS_MAX;
 
 /// The capacity by which the planner divides a data node's load.
@@ -42,8 +43,7 @@ impl_reads! {
         check name_lengths!(self.pool);
         check page::check(self.page.as_ref());
         let listed = image.pool(&self.pool).map(|pool| {
-            let faults: Vec<_> = pool.worker_faults(pool.log_time()).map(|(_, faults)| faults).collect();
-            let convert = |session| worker(&pool, session, &faults);
+            let convert = |session| worker(&pool, session);
             page::read_with(self.page.as_ref(), |page| pool.list_sessions(None, page), convert)
         });
         let (workers, next_token) = listed.transpose()?.unwrap_or_default();
@@ -84,6 +84,31 @@ pub(crate) fn batch_proposal(request: v1::PutPoolItemsRequest) -> Result<Proposa
         command: Command::CheckedTxn(txn),
         request_id: request_id(request.request)?,
     })
+}
+
+pub(crate) fn patch_proposal(request: v1::PatchPoolItemRequest) -> Result<Proposal, Malformed> {
+    let (pool, key) = (valid_name("pool", request.pool)?, request.key);
+    let set_target = request
+        .target
+        .map(|target| target_change(key.clone(), &target).in_pool(&pool));
+    let (payload, weight) = (request.payload.map(Into::into), request.weight);
+    let patch = PoolChange::Patch { key, payload, weight }.in_pool(&pool);
+    let command = match set_target {
+        None => patch.into(),
+        Some(set_target) => Command::CheckedTxn(CheckedTxn {
+            items: vec![patch, set_target],
+            ..CheckedTxn::default()
+        }),
+    };
+    Ok(Proposal {
+        command,
+        request_id: request_id(request.request)?,
+    })
+}
+
+pub(crate) fn target_change(key: String, target: &v1::ItemTarget) -> PoolChange {
+    let target = target::stored_target(target.into());
+    PoolChange::SetTarget { key, target }
 }
 
 pub(crate) fn open_request(open: &v1::OpenPoolSession) -> Result<OpenRequest, Malformed> {
@@ -153,7 +178,7 @@ fn info(pool: &PoolView) -> v1::PoolInfo {
     }
 }
 
-fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
+pub(crate) fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
     let work = pool.work_of(&item.key);
     let stored = work.and_then(|work| pool.work_state(work)).unwrap_or_default();
     let owner = work.zip(stored.holder).and_then(|(work, id)| {
@@ -177,6 +202,7 @@ fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
         ))
     });
     let (token, owner, address) = owner.unwrap_or_default();
+    let (waits_for, crashes) = (target::waits_for(pool, &stored), stored.crash_count());
     let error = match stored.copy_failures {
         Some(copies) if stored.failures == 0 && !copies.why.is_empty() => {
             format!("a copy failed: {}", copies.why)
@@ -196,13 +222,17 @@ fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
         deleted: stored.retired,
         value: work.map(|work| pool.item_value(work)).unwrap_or_default().into(),
         report_age_ms: None,
+        target: stored.target.as_ref().map(target::to_proto),
+        waits_for: waits_for.unwrap_or_default(),
+        crashes,
+        outdated: stored.outdated,
     }
 }
 
-fn worker(pool: &PoolView, session: Session, faults: &[WorkerFaults]) -> v1::PoolWorkerInfo {
+pub(crate) fn worker(pool: &PoolView, session: Session) -> v1::PoolWorkerInfo {
     let state = pool.worker(session.worker_or_session_id());
     let load = state.as_ref().map(|state| state.load(POOL_KIND));
-    let faults = faults.iter().find(|faults| faults.name == session.worker.name);
+    let faults = pool.faults_of(&session.worker.name);
     let to_drain = pool.items_to_drain(session.worker_or_session_id());
     v1::PoolWorkerInfo {
         capacity: session
@@ -211,12 +241,14 @@ fn worker(pool: &PoolView, session: Session, faults: &[WorkerFaults]) -> v1::Poo
             .get(CAPACITY)
             .map_or(1, |scaled| scaled / CAPACITY_SCALE),
         strict: !session.worker.allows_overlap(),
+        labels: worker_labels(&session.worker),
+        zone: session.worker.zone,
         name: session.worker.name,
         address: session.worker.address,
         draining: state.is_some_and(|state| state.draining),
         items: to_drain.or(load.map(|load| load.count)).unwrap_or(0),
         weight: load.map_or(0, |load| load.weight),
-        sick: faults.is_some_and(|faults| faults.sick),
-        error: faults.map(|faults| faults.why.clone()).unwrap_or_default(),
+        sick: faults.as_ref().is_some_and(|faults| faults.sick),
+        error: faults.map(|faults| faults.why).unwrap_or_default(),
     }
 }

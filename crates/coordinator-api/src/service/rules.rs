@@ -45,7 +45,10 @@ const RULES: &[(Rule, &[(&str, &str)])] = &[
     (
         Rule::Pool(Manage),
         &[
-            ("PoolItems", "PutPoolItems PatchPoolItem SetPoolItemWeight"),
+            (
+                "PoolItems",
+                "PutPoolItems PatchPoolItem SetPoolItemTarget SetPoolItemWeight",
+            ),
             ("PoolPolicies", "SetPoolPolicy"),
             (
                 "Pools",

@@ -8,7 +8,7 @@ use quorate_types::LogTime;
 use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
 
 use super::legacy::blame;
-use super::{copies, crash, health, report};
+use super::{copies, crash, health, report, target};
 use crate::object_id::{CollectionId, WorkerId};
 use crate::txn::Txn;
 use crate::vector::index::progress::has_failed;
@@ -50,18 +50,21 @@ fn apply_move(txn: &mut Txn<'_>, planned: &WorkMove, pinned_until: LogTime) -> O
         return None;
     }
     work::worker::get(txn, to).filter(|worker| worker.accepts(work.kind()))?;
-    if serves_another_replica(txn, to, work) {
+    if serves_another_replica(txn, to, work) || !target::allows(txn, &before, to) {
         return None;
     }
     let mut after = before.clone();
     after.assign(from, to, pinned_until).ok()?;
-    if blame::is_enabled(txn)
+    // The program paces a move to a target, and the item must not start again where it was.
+    let is_planned = before.target.is_none();
+    if is_planned
+        && blame::is_enabled(txn)
         && work.kind() == WorkKind::DataChannel
         && from.is_some_and(|from| work::has_reported_held(txn, from, work))
     {
         after.previous = from;
     }
-    after.in_transit |= health::is_enabled(txn) && is_served_by_other(txn, work, &before, to);
+    after.in_transit |= is_planned && health::is_enabled(txn) && is_served_by_other(txn, work, &before, to);
     copies::prepare_move(txn, work, &mut after);
     work::update::put(txn, work, Some(&before), after);
     Some(())

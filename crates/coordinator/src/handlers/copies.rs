@@ -70,7 +70,7 @@ fn change_copy(txn: &mut Txn<'_>, state: &mut WorkState, change: &CopyChange) ->
     let id = change.worker;
     match change.action {
         // A copy on the target of a move would take back the order to stop.
-        CopyAction::Add if state.retired || state.is_moving() => None,
+        CopyAction::Add if state.retired || state.is_moving() || state.target.is_some() => None,
         CopyAction::Add => add(txn, state, id),
         CopyAction::TimeOut if state.copy_on(id)?.ready => None,
         CopyAction::TimeOut => fail(

@@ -3,7 +3,7 @@
 use super::vector::{
     alias, collection, compaction, database, drop_segments, index, load, partition, save_binlogs,
 };
-use super::{id, job, pool, report, session, timestamp};
+use super::{id, job, pool, report, session, target, timestamp};
 use crate::command::CoordinatorCommand as Command;
 use crate::elected_role::election;
 use crate::pool::command::{PoolChange, PoolCommand};
@@ -59,6 +59,7 @@ pub(crate) fn execute_pool(txn: &mut Txn<'_>, command: &PoolCommand) -> Result<R
         PoolChange::Delete(key) => pool::delete(txn, own, key),
         PoolChange::SetWeight { key, weight } => pool::set_weight(txn, key, *weight),
         PoolChange::SetValue { key, value } => pool::set_value(txn, own, key, value),
+        PoolChange::SetTarget { key, target } => target::set(txn, own, key, target.as_ref()),
         PoolChange::Join {
             worker,
             ttl_ms,

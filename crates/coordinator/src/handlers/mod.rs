@@ -15,6 +15,7 @@ mod payload;
 pub(crate) mod pool;
 pub(crate) mod report;
 pub(crate) mod session;
+pub(crate) mod target;
 mod timeout;
 pub(crate) mod timestamp;
 pub(crate) mod vector;

@@ -36,7 +36,7 @@ pub(super) fn restart_outdated(txn: &mut Txn<'_>, items: &[WorkItemId]) -> WorkR
             if !state.outdated || state.is_moving() {
                 return None;
             }
-            (state.revoked, state.in_transit) = (true, true);
+            (state.revoked, state.in_transit) = (true, state.target.is_none());
             Some(())
         })
     })

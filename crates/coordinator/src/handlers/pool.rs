@@ -38,6 +38,7 @@ pub(super) fn with_pool(
         id: txn.next_id(),
         items: 0,
         bytes: 0,
+        targeted: 0,
     };
     let reply = row::change(txn, pool, handler)?;
     check_count(
@@ -48,7 +49,7 @@ pub(super) fn with_pool(
     Ok(reply)
 }
 
-fn check_name(parameter: &str, name: &str) -> Result<(), Rejection> {
+pub(super) fn check_name(parameter: &str, name: &str) -> Result<(), Rejection> {
     if name.is_empty() {
         return Err(Rejection::invalid(parameter, ValueRule::Empty));
     }
@@ -169,6 +170,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, pool: &mut Pool, key: &str) -> Result<Re
     check_name("key", key)?;
     if let Some((item, work)) = ITEMS.get(txn, key).zip(name::find(txn, key)) {
         pool.items -= 1;
+        pool.targeted -= u64::from(work::work_state(txn, work).is_some_and(|state| state.target.is_some()));
         pool.bytes -= item.bytes();
         ITEMS.delete(txn, key);
         if let Some(row) = VALUES.get(txn, work) {

@@ -10,6 +10,7 @@ use crate::object_id::LeaseId;
 use crate::session::Worker;
 use crate::work::command::{WorkCommand, WorkReport};
 use crate::work::policy::PolicySettings;
+use crate::work::target::ItemTarget;
 
 /// A change to the pool with this name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +34,7 @@ impl PoolCommand {
             PoolChange::SetPolicy(_) => feature::LASTING_RUNS,
             PoolChange::Join { stopped: Some(_), .. } => feature::WORKER_DEADLINES,
             PoolChange::Patch { .. } => feature::ITEM_PATCHES,
+            PoolChange::SetTarget { .. } => feature::ITEM_TARGETS,
             PoolChange::SetWeight { .. } => feature::ITEM_WEIGHTS,
             PoolChange::SetValue { .. } => feature::OWNER_CHECKS_AND_VALUES,
             PoolChange::Work(command) => command.feature_level().max(feature::POOLS),
@@ -66,6 +68,8 @@ pub enum PoolChange {
     SetWeight { key: String, weight: u64 },
     /// Changes only the value of an item, if that exists. An empty value is the same as none.
     SetValue { key: String, value: Bytes },
+    /// Changes only the target of an item. The reply is `Stepped`, which is done if the item exists.
+    SetTarget { key: String, target: Option<ItemTarget> },
     /// Opens the session of a worker, whose kind is ignored.
     Join {
         worker: Worker,
@@ -109,6 +113,7 @@ stored_enum! {
         SetPolicy(settings) <=> SetPolicy(settings);
         SetWeight { key, weight } <=> SetWeight(v1::SetPoolItemWeight { key, weight });
         SetValue { key, value } <=> SetValue(v1::SetPoolItemValue { key, value });
+        SetTarget { key, target } <=> SetTarget(v1::SetPoolItemTarget { key, target });
         Join { worker, ttl_ms, stopped } <=> Join(v1::JoinPool { worker, ttl_ms, stopped_session_id: stopped });
         Report { session, epoch, reports } <=> Report(v1::ReportRuns { session_id: session, epoch, reports });
         Work(command) <=> Work(v1::WorkCommand { command });

@@ -35,6 +35,8 @@ pub(crate) struct Pool {
     pub(crate) id: u64,
     pub(crate) items: u64,
     pub(crate) bytes: u64,
+    /// The number of items that have a target.
+    pub(crate) targeted: u64,
 }
 
 /// An item of a pool.
@@ -68,7 +70,7 @@ pub(crate) struct PoolSession {
 }
 
 stored_row! {
-    Pool <=> v1::PoolRow { id, items, bytes }
+    Pool <=> v1::PoolRow { id, items, bytes, targeted }
     key String = name => [name];
 
     PoolItem <=> v1::PoolItemRow { payload }

@@ -12,8 +12,9 @@ use crate::pool::row::{self, ITEMS, POOL_SESSIONS, POOLS, Pool, PoolItem};
 use crate::rejection::CoordinatorRejection as Rejection;
 use crate::session::Session;
 use crate::state::CoordinatorState;
+use crate::work::faults::{FAULTS, WorkerFaults};
 use crate::work::item::WorkItemId;
-use crate::work::policy::POOL_KIND;
+use crate::work::policy::{POOL_KIND, POOL_WORKER_KIND};
 use crate::work::row::{ASSIGNMENTS_WITH_TOKENS, COPIES, keys};
 use crate::work::{self, name};
 
@@ -37,7 +38,7 @@ pub struct PoolSummary {
     pub sick_workers: u64,
     /// The copies that are ready on live workers.
     pub standbys: u64,
-    /// The standbys that the policy asks for, less those copies. An item that is set aside needs none.
+    /// The standbys that the policy asks for, less those copies. An item that is set aside or has a target needs none.
     pub missing_standbys: u64,
     /// The highest count of crashes among the items that are not set aside.
     pub most_crashes: u32,
@@ -113,10 +114,12 @@ impl PoolView {
         let set_aside = work::row::set_aside(&self.metadata.rows).count() as u64;
         let live = self.workers().filter(|worker| worker.session.is_some());
         let standbys = live.map(|worker| worker.copies - worker.preparing).sum();
-        let wanted = (self.pool.items - set_aside) * self.policy(POOL_KIND).standbys;
+        let wanted = (self.pool.items - self.pool.targeted)
+            .saturating_sub(self.count_set_aside_without_target())
+            * self.policy(POOL_KIND).standbys;
         PoolSummary {
             items: self.pool.items,
-            waiting: self.unassigned_work(POOL_KIND).count() as u64,
+            waiting: (self.unassigned_work(POOL_KIND).count() + self.count_waiting_for_targets()) as u64,
             set_aside,
             workers: self.workers().filter(|worker| worker.session.is_some()).count() as u64,
             sick_workers: self.sick_workers().count() as u64,
@@ -125,6 +128,27 @@ impl PoolView {
             most_crashes: self.most_crashed_work().map_or(0, |(count, _)| count),
             outdated: self.outdated_work(None).count() as u64,
         }
+    }
+
+    fn count_set_aside_without_target(&self) -> u64 {
+        let set_aside = work::row::set_aside(&self.metadata.rows).filter_map(|work| self.work_state(work));
+        set_aside.filter(|item| item.target.is_none()).count() as u64
+    }
+
+    /// Whether the program has chosen the place of every item.
+    pub fn has_only_targets(&self) -> bool {
+        self.pool.targeted == self.pool.items
+    }
+
+    /// The names of the live workers, in order.
+    pub fn worker_names(&self) -> impl Iterator<Item = String> + use<'_> {
+        crate::session::of_kind(&self.metadata.rows, POOL_WORKER_KIND).map(|session| session.worker.name)
+    }
+
+    /// The failures of the worker with this name since its last lasting run.
+    pub fn faults_of(&self, name: &str) -> Option<WorkerFaults> {
+        let faults = FAULTS.get(&self.metadata.rows, (POOL_KIND, name));
+        faults.filter(|faults| !faults.has_expired(self.log_time()))
     }
 
     /// An item by its key.

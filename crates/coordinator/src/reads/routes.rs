@@ -55,24 +55,6 @@ impl PoolView {
         keys
     }
 
-    /// Like [`Self::rerouted_keys`], for every change to an item's entry in a listing.
-    pub fn relisted_keys(&self, set: &ChangeSet) -> BTreeSet<String> {
-        let mut keys = self.rerouted_keys(set);
-        for change in &set.changes {
-            keys.extend(self.key_of_name_or_value(change));
-        }
-        keys
-    }
-
-    fn key_of_name_or_value(&self, change: &Change) -> Option<String> {
-        let (_, key) = Scope::split(&change.key).filter(|(scope, _)| scope.0 == self.id())?;
-        match TableTag::of(key)? {
-            TableTag::NamedWork => String::from_utf8(key[1..].to_vec()).ok(),
-            TableTag::PoolItemValue => self.key_of(WorkItemId::read(&key[1..])?.0),
-            _ => None,
-        }
-    }
-
     fn add_rerouted(&self, own: Scope, change: &Change, keys: &mut BTreeSet<String>) -> Option<()> {
         let (_, key) = Scope::split(&change.key).filter(|(scope, _)| *scope == own)?;
         let (&tag, id) = key.split_first()?;

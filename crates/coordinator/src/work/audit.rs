@@ -15,6 +15,7 @@ use super::row::{
     WORK_ITEMS, crashed_key, outdated_key, queue_key, review_key, transit_key,
 };
 use super::state::WorkState;
+use super::target::{OFF_TARGET, off_target_key};
 use super::worker::{self, WorkLoad, WorkerState};
 use crate::object_id::{LeaseId, WorkerId};
 
@@ -61,6 +62,10 @@ impl WorkAudit {
                 CRASHED.decode(key, value).or(OUTDATED.decode(key, value))?;
                 self.listed.push(key.to_vec());
             }
+            TableTag::OffTargetWork => {
+                OFF_TARGET.decode(key, value)?;
+                self.listed.push(key.to_vec());
+            }
             TableTag::WorkCopy => {
                 COPIES.decode(key, value)?;
                 self.listed.push(key.to_vec());
@@ -90,7 +95,7 @@ impl WorkAudit {
                 let load = loads.entry((worker, kind)).or_default();
                 *load = (load.0 + 1, load.1.saturating_add(work_state.weight));
             }
-            if work_state.needs_worker() {
+            if work_state.is_queued() {
                 unassigned.push(UNASSIGNED.key(queue_key(*work, work_state)));
             }
             if work_state.can_be_deleted() {
@@ -118,6 +123,7 @@ impl WorkAudit {
             listed.extend(review_key(*work, state).map(|key| REVIEWS.key(key)));
             listed.extend(crashed_key(*work, state).map(|key| CRASHED.key(key)));
             listed.extend(outdated_key(*work, state).map(|key| OUTDATED.key(key)));
+            listed.extend(off_target_key(*work, state).map(|key| OFF_TARGET.key(key)));
             for copy in &state.copies {
                 if state.holder == Some(copy.worker) || !self.workers.contains_key(&copy.worker) {
                     return inconsistent("a copy of worker", copy.worker.0);
@@ -130,7 +136,7 @@ impl WorkAudit {
         listed.sort_unstable();
         if listed != self.listed {
             return inconsistent(
-                "the lists of moves, reviews, crashes, updates and copies",
+                "the lists of moves, reviews, crashes, updates, targets and copies",
                 listed.len() as u64,
             );
         }

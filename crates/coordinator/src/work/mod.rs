@@ -32,6 +32,7 @@ pub(crate) mod row;
 pub(crate) mod runs;
 pub(crate) mod served;
 pub(crate) mod state;
+pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 pub(crate) mod update;

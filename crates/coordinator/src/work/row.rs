@@ -133,7 +133,7 @@ stored_row! {
     WorkState <=> v1::WorkRow {
         holder, next, former, retired, generation, weight, priority, failures, failure,
         failed_on, interruptions, attempts, previous, revoked, in_transit, retry,
-        copies, copy_failures, promoted, crashes, outdated;
+        copies, copy_failures, promoted, crashes, outdated, target, is_off_target, is_stopping;
         free_at_ms: free_at, stays_until_ms: stays_until, failing_since_ms: failing_since
     }
     key WorkItemId = _ => [];

@@ -9,6 +9,7 @@ use quorate_types::LogTime;
 use super::copy::{CopyFailures, WorkCopy};
 use super::crashes::Crashes;
 use super::failure::{Fault, Retry, WorkFailure};
+use super::target::ItemTarget;
 use crate::object_id::WorkerId;
 
 /// An item is set aside when it has used up this many attempts.
@@ -66,6 +67,12 @@ pub struct WorkState {
     pub crashes: Option<Crashes>,
     /// Whether the holder runs an earlier payload.
     pub outdated: bool,
+    /// Where the program wants a pool's item to run. Without a target, the planner chooses.
+    pub target: Option<ItemTarget>,
+    /// Whether the holder is not the target. That is so only if the target was set after the holder got the item.
+    pub is_off_target: bool,
+    /// Whether the holder must release the item, as for a move, although no next worker waits.
+    pub is_stopping: bool,
 }
 
 /// Why a move is rejected.
@@ -79,6 +86,11 @@ impl WorkState {
     /// Whether the item is unassigned and not retired.
     pub fn needs_worker(&self) -> bool {
         self.holder.is_none() && !self.retired
+    }
+
+    /// Whether the item needs a worker that the planner chooses.
+    pub(crate) fn is_queued(&self) -> bool {
+        self.needs_worker() && self.target.is_none()
     }
 
     /// Whether the item is moving from one worker to another.
@@ -196,7 +208,10 @@ impl WorkState {
         let holder = self.holder.map(|worker| {
             (
                 worker,
-                self.retired || self.revoked || (exclusive && self.next.is_some() && !self.awaits_copy()),
+                self.retired
+                    || self.revoked
+                    || self.is_stopping
+                    || (exclusive && self.next.is_some() && !self.awaits_copy()),
             )
         });
         let next = self
@@ -214,7 +229,7 @@ impl WorkState {
         to: WorkerId,
         pinned_until: LogTime,
     ) -> Result<(), MoveError> {
-        if self.retired || self.is_moving() || self.holder != from || from == Some(to) {
+        if self.retired || self.is_moving() || self.is_stopping || self.holder != from || from == Some(to) {
             return Err(MoveError::Outdated);
         }
         match from {
@@ -265,6 +280,7 @@ impl WorkState {
     pub(crate) fn retire(&mut self, exclusive: bool) {
         self.retired = true;
         self.copies.clear();
+        (self.target, self.is_off_target) = (None, false);
         if exclusive {
             self.next = None;
         }

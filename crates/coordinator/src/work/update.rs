@@ -13,6 +13,7 @@ use super::row::{
     transit_key,
 };
 use super::state::WorkState;
+use super::target::{OFF_TARGET, off_target_key};
 use super::{name, worker};
 use crate::txn::Txn;
 
@@ -98,7 +99,7 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         after.unassign(gone, txn.log_time);
     }
     if after.holder != before.and_then(|before| before.holder) {
-        after.outdated = false;
+        (after.outdated, after.is_off_target, after.is_stopping) = (false, false, false);
         after.promoted = after
             .holder
             .and_then(|holder| Some(after.remove_copy(holder)?.id));
@@ -170,9 +171,9 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         &after.copies,
     );
     let old_queue_key = before
-        .filter(|before| before.needs_worker())
+        .filter(|before| before.is_queued())
         .map(|before| queue_key(work, before));
-    let new_queue_key = after.needs_worker().then(|| queue_key(work, &after));
+    let new_queue_key = after.is_queued().then(|| queue_key(work, &after));
     if let Some(key) = old_queue_key.filter(|key| Some(*key) != new_queue_key) {
         UNASSIGNED.delete(txn, key);
     }
@@ -207,6 +208,12 @@ pub(crate) fn put(txn: &mut Txn<'_>, work: WorkItemId, before: Option<&WorkState
         OUTDATED,
         before.and_then(|before| outdated_key(work, before)),
         outdated_key(work, &after),
+    );
+    move_key(
+        txn,
+        OFF_TARGET,
+        before.and_then(|before| off_target_key(work, before)),
+        off_target_key(work, &after),
     );
     if after.can_be_deleted() {
         if before.is_some() {

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use quorate_coordinator::{
     Binlog, BinlogFile, BinlogKind, BuiltIndex, CollectionId, CoordinatorCommand, CoordinatorReply,
     CopyAction, CopyChange, CreateIndex, DEADLINE_CAPACITY, DataCommand, DataReply, DataType, IndexCommand,
-    IndexType, LoadCollection, OpenSession, PREPARES_CAPACITY, PolicySettings, PoolChange, QueryCommand,
-    RowRequest, RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId, SegmentReport, SegmentState, Session,
-    WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport, WorkState, WorkStatus, Worker, WorkerId,
-    WorkerKind,
+    IndexType, ItemTarget, LoadCollection, OpenSession, PREPARES_CAPACITY, PolicySettings, PoolChange,
+    QueryCommand, RowRequest, RunReport, STRICT_CAPACITY, SaveBinlogPaths, SegmentId, SegmentReport,
+    SegmentState, Session, WorkCommand, WorkItemId, WorkKind, WorkMove, WorkReport, WorkState, WorkStatus,
+    Worker, WorkerId, WorkerKind,
 };
 use quorate_machine::{CheckedTxn, Command, Machine, Outcome, OwnerCheck, Reply};
 use quorate_state::PageRequest;
@@ -52,6 +52,7 @@ pub(super) fn append_to(steps: Vec<LogStep>) -> Vec<LogStep> {
     script.update_payload();
     script.keep_deadlines();
     script.steer();
+    script.follow_targets();
     // This flags the sessions of all the pools above.
     script.apply(Command::MarkRestored {
         unix_ms: script.now_ms,
@@ -465,6 +466,33 @@ impl Script {
         self.put_item(pool, "payload");
         self.try_apply(set_as(token, "put again")).unwrap_err();
         self.apply(set_value("kept"));
+    }
+
+    /// An item starts only on its target, is prepared on the next one, and is told to wait.
+    fn follow_targets(&mut self) {
+        let pool = "targeted";
+        let work = self.put_item(pool, "payload");
+        let (first, second) = (self.join(pool, "first"), self.join(pool, "second"));
+        let set_target = |worker: &str, wait_reason: &str| {
+            let (worker, wait_reason) = (worker.to_owned(), wait_reason.to_owned());
+            let (key, target) = ("k".into(), Some(ItemTarget { worker, wait_reason }));
+            PoolChange::SetTarget { key, target }.in_pool(pool)
+        };
+        let assign = |from, to| WorkCommand::Assign {
+            moves: vec![WorkMove { work, from, to }],
+        };
+        self.try_apply(set_target("", "")).unwrap_err();
+        self.apply(set_target("first", ""));
+        for (to, holder) in [(second, None), (first, Some(first))] {
+            self.plan(pool, assign(None, to));
+            assert_eq!(self.item(pool, work).holder, holder);
+        }
+        self.report_ready(pool, work, first);
+        self.apply(set_target("second", ""));
+        self.plan(pool, assign(Some(first), second));
+        assert!(self.item(pool, work).awaits_copy());
+        self.apply(set_target("", "no room"));
+        assert!(self.item(pool, work).is_stopping);
     }
 
     fn put_item(&mut self, pool: &str, payload: &'static str) -> WorkItemId {

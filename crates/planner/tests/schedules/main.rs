@@ -14,9 +14,11 @@ mod promises;
 mod real;
 mod schedule;
 mod standbys;
+mod targets;
 mod world;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use quorate_coordinator::{PoolChange, WorkCommand};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
@@ -158,21 +160,23 @@ fn short_run_seeds(per_kind: usize) -> BTreeSet<u64> {
     seeds
 }
 
+fn chosen_seeds() -> Option<Range<u64>> {
+    let text = std::env::var_os("QUORATE_POOL_SCHEDULES")?;
+    let (first, end) = text
+        .to_str()
+        .and_then(|text| text.split_once(".."))
+        .expect("a range of seeds");
+    Some(first.parse().unwrap()..end.parse().unwrap())
+}
+
 fn compare(prepares: bool, seeds_per_kind: usize) {
-    let (seeds, items_max, slack) = match std::env::var_os("QUORATE_POOL_SCHEDULES") {
+    let (seeds, items_max, slack) = match chosen_seeds() {
         None => (
             short_run_seeds(seeds_per_kind),
             SHORT_RUN_ITEMS_MAX,
             SHORT_RUN_SLACK,
         ),
-        Some(text) => {
-            let (first, end) = text
-                .to_str()
-                .and_then(|text| text.split_once(".."))
-                .expect("a range of seeds");
-            let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
-            (seeds.collect(), usize::MAX, 0.0)
-        }
+        Some(seeds) => (seeds.collect(), usize::MAX, 0.0),
     };
     let mut outcomes: Vec<_> = seeds
         .into_iter()

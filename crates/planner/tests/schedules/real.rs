@@ -35,6 +35,8 @@ pub(crate) struct Real {
     /// What a replica would log; `None` to save the time.
     pub(crate) log: Option<Vec<HealthTransition>>,
     pub(crate) items: Vec<WorkItemId>,
+    /// The only worker on which each of these items may start; empty for none.
+    pub(crate) targets: BTreeMap<usize, String>,
     sessions: BTreeMap<SessionId, Session>,
     ended: Vec<SessionId>,
     frozen: BTreeSet<SessionId>,
@@ -278,9 +280,13 @@ impl Control for Real {
                     (None, Some(copy)) => (copy.id, Action::Prepare),
                     (None, None) => (0, Action::Forget),
                 };
+                let item = self.items.binary_search(&work).unwrap();
+                if let (Action::Run(_) | Action::Prepare, Some(target)) = (action, self.targets.get(&item)) {
+                    assert_eq!(session.worker.name, *target, "item {item} starts off its target");
+                }
                 Some(Order {
                     session: session.id.0,
-                    item: self.items.binary_search(&work).unwrap(),
+                    item,
                     token,
                     action,
                 })

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{Replica, Unavailable};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::error::StoreError;
+use super::pool_feed::PoolFeeds;
 use super::quiet_tables::QuietTables;
 use super::snapshot::Snapshot;
 use super::table::{Row, Table};
@@ -30,6 +32,9 @@ pub struct KeyStore {
     pub(crate) draining: CancellationToken,
     pub(crate) health: Arc<Health>,
     pub(crate) quiet_tables: Arc<QuietTables>,
+    pub(crate) pool_feeds: Arc<PoolFeeds>,
+    /// The runtime of the program's tasks.
+    pub(crate) runtime: Handle,
 }
 
 impl KeyStore {

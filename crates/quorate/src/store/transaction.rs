@@ -8,7 +8,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_coordinator::{PoolChange, PoolCommand, check_item_value, check_pool_item};
+use quorate_client::Target;
+use quorate_coordinator::{PoolChange, PoolCommand, check_item_target, check_item_value, check_pool_item};
+use quorate_coordinator_api::in_process::stored_target;
 use quorate_machine::OwnerCheck;
 use quorate_state::Row;
 
@@ -294,6 +296,21 @@ impl<'a> Transaction<'a> {
         }
         let (key, value) = (key.to_owned(), Bytes::copy_from_slice(value));
         self.change_pool(PoolChange::SetValue { key, value }.in_pool(pool));
+    }
+
+    /// Sets where an item must run, if that item exists. Put a new item first, in the same transaction.
+    ///
+    /// With [`Target::Worker`], the item starts only on that worker. If it runs elsewhere, it moves as soon as that
+    /// worker is present, and is prepared there first if the worker can do so. [`Target::Wait`] stops it. Puts keep
+    /// the target, and a deletion ends it. Below feature level 16, the transaction fails with [`StoreError::Unavailable`].
+    pub fn set_item_target(&mut self, pool: &str, key: &str, target: Target<'_>) {
+        let target = stored_target(target);
+        if let Err(why) = check_item_target(key, target.as_ref()) {
+            self.changes.error = Some(StoreError::invalid_item(pool, key, why));
+            return;
+        }
+        let key = key.to_owned();
+        self.change_pool(PoolChange::SetTarget { key, target }.in_pool(pool));
     }
 
     /// Commits the transaction only if the owner of an item has this token. Otherwise nothing is written, and the

@@ -33,6 +33,7 @@ mod services;
 mod steering;
 mod table_sizes;
 mod tables;
+mod targets;
 mod tasks;
 mod transactions;
 mod unknown_fields;

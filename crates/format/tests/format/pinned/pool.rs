@@ -45,6 +45,16 @@ fn commands() {
             }),
             "0a017072070a016b12001803",
         ),
+        (
+            Change::SetTarget(SetPoolItemTarget {
+                key: "k".into(),
+                target: Some(ItemTarget {
+                    worker: "w".into(),
+                    wait_reason: "r".into(),
+                }),
+            }),
+            "0a01707a0b0a016b12060a0177120172",
+        ),
         (Change::Delete("k".into()), "0a01701a016b"),
         (
             Change::SetWeight(SetPoolItemWeight {
@@ -122,6 +132,7 @@ fn rows() {
             id: 1,
             items: 2,
             bytes: 3,
+            targeted: 0,
         },
         "080110021803",
     );

@@ -75,7 +75,7 @@ const METHODS: &[(User, Port, &str, &str)] = &[
     (Worker, Operators, "quorate.v1.PoolHealth", "ListPoolItemHealth"),
     (Worker, Operators, "quorate.v1.PoolPolicies", "GetPoolPolicy ListPoolStandbys"),
     (Manager, Operators, "quorate.v1.Pools", "PutPoolItem DeletePoolItem DrainPoolWorker RetryPoolItems"),
-    (Manager, Operators, "quorate.v1.PoolItems", "PutPoolItems PatchPoolItem SetPoolItemWeight"),
+    (Manager, Operators, "quorate.v1.PoolItems", "PutPoolItems PatchPoolItem SetPoolItemTarget SetPoolItemWeight"),
     (Manager, Operators, "quorate.v1.PoolPolicies", "SetPoolPolicy"),
     (Worker, Both, "quorate.v1.Roles", "Heartbeat Wait List"),
     (Manager, Operators, "quorate.v1.Roles", "Transfer"),
