@@ -224,7 +224,6 @@ def delete(trial: Trial, pairs: Pairs) -> float:
 
 
 def start(trial: Trial, pairs: Pairs, workers: Client | None = None) -> float:
-    # The worker joins first: the leader deliberately paces items that have waited for a pool's first worker.
     workers = workers or trial.workers
     trial.join(workers, "first")
     seconds = expect(workers("put-all started", pairs), pairs)

@@ -118,6 +118,7 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate-types",
             "quorate-host",
             "quorate-api",
+            "quorate-tls",
             "quorate-client",
             "quorate-local",
         ],

@@ -54,7 +54,6 @@ def test_a_stuck_handler_ends_its_worker_once_the_item_is_lost(pool):
 def test_a_busy_worker_gets_more_orders_than_it_reads_in_a_ttl(pool, mode, count):
     items = Pool(pool.cluster.channel, pool.name)
     pool.start("one", "busy", mode=mode, ttl=5)
-    # Items that wait for the first worker would be handed out gradually.
     wait_for(pool.members)
     block_on(lambda: items.put_all((str(key), b"plain", 1) for key in range(count)))
     # Each step has a time limit of its own, so a slow machine passes.

@@ -5,13 +5,10 @@ use quorate_types::LogTime;
 
 use crate::workers::LiveWorker;
 
-/// After its first success a worker may have this many items, and twice as many after each doubling time.
-const FIRST_ALLOWANCE: u64 = 4;
+/// After its first success a worker may have a [`SHORT_QUEUE`] of items, and twice as many after each doubling time.
 const DOUBLING_MS: u64 = 1_000;
 /// The items of a draining worker will stop soon anyway, so a doubt about the next worker counts for less.
 const DRAIN_DOUBLING_MS: u64 = 100;
-/// Moves wait this long for a new worker, instead of going to fuller workers and moving again.
-const NEW_WORKER_WAIT_MS: u64 = 5_000;
 
 /// So many loads are assumed to run at once on any worker.
 pub(crate) const SHORT_QUEUE: u64 = 4;
@@ -69,7 +66,7 @@ impl LiveWorker {
             return false;
         }
         if self.is_proven(kind) {
-            return self.count(kind) < FIRST_ALLOWANCE << (self.working_ms(now) / doubling_ms).min(32);
+            return self.count(kind) < SHORT_QUEUE << (self.working_ms(now) / doubling_ms).min(32);
         }
         self.arriving == 0
             && !(self.has_ready_trial(kind) && self.faults_in(kind).is_some())
@@ -77,17 +74,6 @@ impl LiveWorker {
                 .doubted_until
                 .is_none_or(|at| now >= at && self.count(kind) == 0)
             && self.faults_in(kind).is_none_or(|faults| now >= faults.retry_at())
-    }
-
-    pub(crate) fn is_worth_waiting_for(&self, kind: WorkKind, now: LogTime) -> bool {
-        self.faults.is_empty()
-            && !self.is_silent
-            && self.doubted_until.is_none()
-            && self.has_free_slot(kind)
-            && (self.is_proven(kind)
-                || self
-                    .progress
-                    .is_some_and(|progress| now.0.saturating_sub(progress.busy_since.0) < NEW_WORKER_WAIT_MS))
     }
 
     /// Whether the item has timed out on this worker.

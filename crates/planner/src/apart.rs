@@ -3,18 +3,11 @@
 //! The good ones become ready and leave the group. One that is left alone may then be set aside by `verdicts`.
 
 use quorate_coordinator::{Fault, LoadCrashes, WorkItemId, WorkKind, WorkState};
-use quorate_types::LogTime;
 
 use crate::context::Context;
-use crate::selection::{Choice, FAILURES_BEFORE_LAST_RESORT};
+use crate::selection::Choice;
 use crate::state::{LoadGroup, PlannerState};
-use crate::workers::LiveWorker;
-
-/// From its third crash on, an item lets the other items of the lost worker go first.
-const CRASHES_BEFORE_PAUSE: u32 = 3;
-const PAUSE_MS: u64 = 1_000;
-/// After an outage, each item that recovers makes room for so many more.
-const RECOVERY_FACTOR: u64 = 4;
+use crate::workers::{LiveWorker, STRIKES_MAX};
 
 /// Chooses a worker for an unassigned item. The caller must assign it there.
 pub(crate) fn choose_worker(
@@ -24,23 +17,20 @@ pub(crate) fn choose_worker(
     item: &WorkState,
     loads: &LoadCrashes,
 ) -> Choice {
-    let pause_ends_at = LogTime(item.free_at.0.saturating_add(PAUSE_MS));
-    if loads.count >= CRASHES_BEFORE_PAUSE && !item.is_set_aside() && context.now < pause_ends_at {
-        return Choice::WaitUntil(pause_ends_at);
-    }
-
     let mut candidates = context.eligible_workers(work);
     let (kind, live) = (work.kind(), &context.workers.live);
     let loads_others = |worker: &LiveWorker| worker.succeeded_at(kind) > item.failing_since;
 
     // If the preferred workers load nothing, they may be the broken ones, and the others may have been repaired.
-    let doubts_workers = loads.count >= FAILURES_BEFORE_LAST_RESORT && !loads.others_loaded;
+    let doubts_workers = loads.count >= STRIKES_MAX && !loads.others_loaded;
     let is_promising =
         |worker: &LiveWorker| is_worth_waiting_for(worker, kind) && (!doubts_workers || loads_others(worker));
     if candidates.iter().any(|index| is_promising(&live[*index])) {
         candidates.retain(|index| is_worth_waiting_for(&live[*index], kind));
     }
 
+    // So many such items may load together with this one, itself included.
+    let size_max = (loads.together / 2).max(1);
     let group_size = |worker: &LiveWorker| {
         state
             .load_groups
@@ -61,9 +51,7 @@ pub(crate) fn choose_worker(
         } else {
             !loads_others(worker) && worker.pending() > group_size(worker)
         };
-        worker.has_free_slot(kind)
-            && !is_starting
-            && group_size(worker) < size_max(worker, loads).min(others_max)
+        worker.has_free_slot(kind) && !is_starting && group_size(worker) < size_max.min(others_max)
     };
     // A worker that may be a crashed one under a new name inherits the item's last failure on a worker that has left.
     let has_left = |name: &str| live.iter().all(|other| other.profile.name != name);
@@ -94,7 +82,7 @@ pub(crate) fn choose_worker(
     });
     group.items.push(work);
     if loads.others_loaded {
-        group.size_max = group.size_max.min(size_max(&live[index], loads));
+        group.size_max = group.size_max.min(size_max);
     }
     Choice::Worker(index)
 }
@@ -108,14 +96,4 @@ fn is_worth_waiting_for(worker: &LiveWorker, kind: WorkKind) -> bool {
         .faults_in(kind)
         .is_none_or(|faults| faults.fault == Fault::Crashed);
     worker.has_free_slot(kind) && (has_only_crashed || !worker.is_last_resort(kind))
-}
-
-/// How many such items may load on the worker together with this one, itself included.
-fn size_max(worker: &LiveWorker, loads: &LoadCrashes) -> u64 {
-    let half = (loads.together / 2).max(1);
-    if loads.others_loaded {
-        return half;
-    }
-    // Nothing loaded on the crashed worker, so all items may be good.
-    half + RECOVERY_FACTOR * worker.progress.map_or(0, |progress| progress.recovered)
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use quorate_coordinator::WorkKind;
 use quorate_types::LogTime;
 
+use crate::limits::RESCAN_MS;
 use crate::profile::Utilization;
 
-const BACKOFF_MS: u64 = 1_000;
 /// The longest delay, reached after many searches that saw the same [`UtilizationRanges`]. A state change
 /// that does not affect them waits at most this long.
 const BACKOFF_MS_MAX: u64 = 32_000;
@@ -31,7 +31,7 @@ impl BalanceBackoff {
     pub(crate) fn should_search(&mut self, now: LogTime, unbalanced: &UtilizationRanges) -> bool {
         let delay_ms = match *unbalanced == self.last_ranges {
             true => self.delay_ms,
-            false => self.delay_ms.min(BACKOFF_MS),
+            false => self.delay_ms.min(RESCAN_MS),
         };
         let end = LogTime(self.last_search_at.0.saturating_add(delay_ms));
         self.ends_at = (!unbalanced.is_empty() && now < end).then_some(end);
@@ -40,8 +40,8 @@ impl BalanceBackoff {
 
     pub(crate) fn back_off(&mut self, now: LogTime, unbalanced: UtilizationRanges) {
         self.delay_ms = match unbalanced == self.last_ranges {
-            true => (2 * self.delay_ms).clamp(BACKOFF_MS, BACKOFF_MS_MAX),
-            false => BACKOFF_MS,
+            true => (2 * self.delay_ms).clamp(RESCAN_MS, BACKOFF_MS_MAX),
+            false => RESCAN_MS,
         };
         (self.last_search_at, self.last_ranges) = (now, unbalanced);
     }
@@ -68,9 +68,9 @@ mod tests {
         }
         backoff.should_search(now, &ranges(2));
         backoff.back_off(now, ranges(2));
-        assert!(!backoff.should_search(LogTime(now.0 + BACKOFF_MS - 1), &ranges(3)));
+        assert!(!backoff.should_search(LogTime(now.0 + RESCAN_MS - 1), &ranges(3)));
         assert!(
-            backoff.should_search(LogTime(now.0 + BACKOFF_MS), &ranges(3)),
+            backoff.should_search(LogTime(now.0 + RESCAN_MS), &ranges(3)),
             "changed ranges shorten the delay"
         );
         assert!(!backoff.should_search(LogTime(now.0 + BACKOFF_MS_MAX), &UtilizationRanges::new()));

@@ -24,6 +24,7 @@ use crate::backoff::{BalanceBackoff, UtilizationRanges};
 use crate::containment::{allows_move, has_only_crashed, next_copy_at};
 use crate::context::Context;
 use crate::hash::hash;
+use crate::limits::SCAN_PAUSE_MS;
 use crate::moves::{can_start_move, movable};
 use crate::profile::Utilization;
 use crate::state::{PlannerState, SourceScan};
@@ -33,8 +34,6 @@ use crate::workers::LiveWorker;
 const TOLERANCE_DIVISOR: u64 = 10;
 /// For each kind, one run reads about this many times `Limits::balance_scan_max` assignments.
 const SCANS_PER_RUN: usize = 2;
-/// The pause in a search after a run that has found nothing.
-const PAUSE_MS: u64 = 100;
 const KINDS: [WorkKind; 3] = [
     WorkKind::DataChannel,
     WorkKind::QueryChannel,
@@ -86,7 +85,7 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
             state.backoff.back_off(context.now, ranges);
         }
     } else if context.moves.len() == moves_before {
-        state.search.continues_at = LogTime(context.now.0.saturating_add(PAUSE_MS));
+        state.search.continues_at = LogTime(context.now.0.saturating_add(SCAN_PAUSE_MS));
         context.run_again_at(state.search.continues_at);
     }
 }

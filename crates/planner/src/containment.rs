@@ -13,8 +13,9 @@ use crate::workers::LiveWorker;
 
 /// The longest wait for a newer worker, counted from the last crash.
 const WAIT_MS: u64 = 60_000;
-/// Survivors take the copies of an item that has run for this long.
-const SURVIVOR_COPY_DELAY_MS: u64 = 15_000;
+/// After crashes, an item or a worker that has run for this long takes part in standbys again. Without the wait, the
+/// copies of a poison item reach the survivors, and good items run a quarter of the time.
+pub(crate) const STEADY_MS: u64 = 15_000;
 
 /// Chooses a worker for an unassigned item that has just been in a crash.
 pub(crate) fn choose_worker(
@@ -114,7 +115,7 @@ pub(crate) fn allows_move(
 
 /// When survivors may get copies of an item that became ready at `ready_at`.
 pub(crate) fn survivors_take_copies_at(ready_at: LogTime) -> LogTime {
-    LogTime(ready_at.0.saturating_add(SURVIVOR_COPY_DELAY_MS))
+    LogTime(ready_at.0.saturating_add(STEADY_MS))
 }
 
 /// The earliest time of the item's next copy. After crashes, the delay grows eightfold from a second to five minutes.

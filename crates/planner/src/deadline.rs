@@ -14,17 +14,13 @@ pub(crate) const CONCURRENT_ITEMS: usize = 16;
 pub(crate) const TRIAL_DIVISOR: u64 = 3;
 /// The factor when a timeout would gain nothing.
 pub(crate) const PATIENT_FACTOR: u64 = 10;
-/// The factor for releasing an exclusive item. The worker may have rows to write first.
-const RELEASE_FACTOR: u64 = 4;
-const MOVE_FACTOR_MAX: u64 = 40;
+/// The factor for a step that keeps its item from running elsewhere, such as a release or a trial.
+const BLOCKING_FACTOR: u64 = 4;
 /// A worker that reports progress would have done so if it were only slow.
 const REPORTING_MOVE_FACTOR_MAX: u64 = 2;
-const TRIAL_FACTOR_MAX: u64 = 4;
 const DOUBLINGS_MAX: u32 = 12;
 /// Work may take so many times as long as it recently has.
 const SLOWNESS_MARGIN: u64 = 3;
-/// An item that has timed out this often is unlikely to be faster elsewhere.
-const TIMEOUTS_MAX: u32 = 4;
 /// A load gets another millisecond for this much weight, which is about 10 MB/s. A build gets one for each row.
 const LOADED_WEIGHT_PER_MS: u64 = 20;
 
@@ -124,9 +120,9 @@ impl Attempt<'_> {
         if has_timed_out && (alternative == Alternative::EndOfTrial || self.source().is_some()) {
             Allowance::Short
         } else if alternative == Alternative::Nothing && self.timeouts() == 0 {
-            Allowance::Times(RELEASE_FACTOR * PATIENT_FACTOR)
+            Allowance::Times(BLOCKING_FACTOR * PATIENT_FACTOR)
         } else {
-            Allowance::Times(RELEASE_FACTOR)
+            Allowance::Times(BLOCKING_FACTOR)
         }
     }
 
@@ -143,13 +139,15 @@ impl Attempt<'_> {
         let needed = doubled(self.timeouts().max(hangs)).max(slowest_ms / self.base_ms * SLOWNESS_MARGIN);
         match self.reported {
             Some(_) => needed.min(REPORTING_MOVE_FACTOR_MAX),
-            None => needed.min(MOVE_FACTOR_MAX),
+            None => needed.min(BLOCKING_FACTOR * PATIENT_FACTOR),
         }
     }
 
     fn load_factor(&self, alternative: Alternative) -> u64 {
         match alternative {
-            Alternative::EndOfTrial => doubled(self.timeouts() / 2).min(TRIAL_FACTOR_MAX),
+            // The good items of the same crashes wait for its place in the group.
+            _ if self.kind.is_exclusive() && self.item.loads_apart() => doubled(self.timeouts()),
+            Alternative::EndOfTrial => doubled(self.timeouts() / 2).min(BLOCKING_FACTOR),
             Alternative::BetterPlace if !self.is_timeout_costly() => doubled(self.timeouts() / 2),
             _ => doubled(self.timeouts()).max(PATIENT_FACTOR),
         }
@@ -178,10 +176,7 @@ impl Attempt<'_> {
     }
 
     fn may_be_faster(&self, peer: &LiveWorker) -> bool {
-        let hung_there = peer.has_timed_out(self.item);
-        let is_new = peer.profile.opened_at > self.run.ordered_at;
-        let is_untried = !hung_there && (self.timeouts() < TIMEOUTS_MAX || is_new);
-        is_untried || (peer.is_proven(self.kind) && self.worker.keeps_failing())
+        !peer.has_timed_out(self.item) || (peer.is_proven(self.kind) && self.worker.keeps_failing())
     }
 
     /// Whether the item was stopped for this attempt, or is a build on a node that only ever begins them.

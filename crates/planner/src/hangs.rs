@@ -2,21 +2,24 @@
 //!
 //! The deadline counts from the worker's last outcome or progress report, so a long queue never causes a timeout.
 
-use quorate_coordinator::{Assignment, CoordinatorCommand, Fault, WorkCommand, WorkKind};
+use std::collections::BTreeSet;
+
+use quorate_coordinator::{
+    Assignment, CoordinatorCommand, Fault, POOL_KIND, WorkCommand, WorkItemId, WorkKind,
+};
 use quorate_types::LogTime;
 
 use crate::context::Context;
 use crate::deadline::{CONCURRENT_ITEMS, TRIAL_DIVISOR, deadline_ms, stalled_ms};
+use crate::limits::{RESCAN_MS, SAMPLE_MAX};
 use crate::moves::move_away;
 use crate::progress::waited_ms;
 use crate::selection::Ineligible;
 use crate::state::PlannerState;
+use crate::workers::LiveWorker;
 
 /// One item gets so many times its deadline while its worker finishes others.
 const STRAGGLER_FACTOR: u64 = 6;
-/// A check reads all assignments of a worker, so checks are this far apart, plus 1 ms for each.
-const CHECK_INTERVAL_MS: u64 = 1_000;
-const CHECKS_PER_RUN: usize = 8;
 
 pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CoordinatorCommand> {
     let now = context.now;
@@ -49,14 +52,15 @@ pub(crate) fn time_out(context: &mut Context<'_>, state: &mut PlannerState) -> V
         if !needs_check || state.hang_check_at.contains_key(&worker.id) {
             continue;
         }
-        if checks == CHECKS_PER_RUN {
+        if checks == SAMPLE_MAX {
             context.must_run_again = true;
             break;
         }
         checks += 1;
+        // A check reads all assignments of the worker.
         state.hang_check_at.insert(
             worker.id,
-            LogTime(now.0.saturating_add(CHECK_INTERVAL_MS + worker.total_count())),
+            LogTime(now.0.saturating_add(RESCAN_MS + worker.total_count())),
         );
         commands.extend(check(context, state, index, started_at));
     }
@@ -97,17 +101,19 @@ fn check(
         < deadline_ms(context, state, index, &overdue)
     {
         let short_since = state.short_since.get(&worker.id).copied();
+        let in_the_way = loads_in_the_way(context, state, &worker, &overdue, started_at);
         overdue.retain(|run| {
-            short_since.is_some_and(|since| {
-                let silent_ms = state.silent_ms(worker.id, run, since.max(run.ordered_at), now);
-                if blocks_other_replica(context, index, run) {
-                    return silent_ms >= image.policy(run.work.kind()).load_deadline_ms;
-                }
-                // On a worker that has hung before, no item waits for the longer deadline of another.
-                let stalled_ms = if worker.keeps_failing() { stalled_ms } else { 0 };
-                stalled_ms.clamp(silent_ms / STRAGGLER_FACTOR, silent_ms)
-                    >= deadline_ms(context, state, index, &[*run])
-            })
+            in_the_way.contains(&run.work)
+                || short_since.is_some_and(|since| {
+                    let silent_ms = state.silent_ms(worker.id, run, since.max(run.ordered_at), now);
+                    if blocks_other_replica(context, index, run) {
+                        return silent_ms >= image.policy(run.work.kind()).load_deadline_ms;
+                    }
+                    // On a worker that has hung before, no item waits for the longer deadline of another.
+                    let stalled_ms = if worker.keeps_failing() { stalled_ms } else { 0 };
+                    stalled_ms.clamp(silent_ms / STRAGGLER_FACTOR, silent_ms)
+                        >= deadline_ms(context, state, index, &[*run])
+                })
         });
     }
     let timeouts = overdue.chunks(context.limits.moves_per_command).map(|batch| {
@@ -118,6 +124,35 @@ fn check(
         })
     });
     fence.into_iter().chain(timeouts).collect()
+}
+
+/// Finds the loads of a pool's worker that have been silent for the plain deadline, while a later load is stuck too.
+/// They may hold all of the worker's loaders, so more patience would keep a good item waiting for minutes.
+fn loads_in_the_way(
+    context: &Context<'_>,
+    state: &PlannerState,
+    worker: &LiveWorker,
+    pending: &[Assignment],
+    started_at: LogTime,
+) -> BTreeSet<WorkItemId> {
+    let deadline_ms = context.workers.policy.load_deadline_ms;
+    let since = worker.succeeded_at(POOL_KIND).unwrap_or_default().max(started_at);
+    let silent_for = |ms| {
+        let silent_ms =
+            move |run: &Assignment| state.silent_ms(worker.id, run, run.ordered_at.max(since), context.now);
+        pending
+            .iter()
+            .filter(move |run| state.is_pool && silent_ms(run) >= ms)
+    };
+    // Of the items of one order, those that have hung before are taken to be ahead.
+    let position = |run: &Assignment| {
+        let retry = context.image.work_state(run.work).and_then(|item| item.retry);
+        (run.ordered_at, retry.is_none_or(|retry| retry.timeouts == 0))
+    };
+    let stuck = silent_for(deadline_ms / TRIAL_DIVISOR).map(position);
+    let last_good = stuck.filter(|(_, may_be_good)| *may_be_good).max();
+    let ahead = silent_for(deadline_ms).filter(|run| Some(position(run)) < last_good);
+    ahead.map(|run| run.work).collect()
 }
 
 /// Whether the load is likely to fail, and keeps its query node from the replica to which the node now belongs.

@@ -1,4 +1,11 @@
-//! Limits on the work of one planner run.
+//! Limits on the work of one planner run, and on how often a rule that scans is repeated.
+
+/// A rule that need not see everything at once reads so many items, workers or collections in one run.
+pub(crate) const SAMPLE_MAX: usize = 16;
+/// The pause between two parts of one scan.
+pub(crate) const SCAN_PAUSE_MS: u64 = 100;
+/// The time until a scan that has found nothing begins again.
+pub(crate) const RESCAN_MS: u64 = 1_000;
 
 /// How much one plan may read and change. A move gives a work item, such as a segment, to a worker.
 #[derive(Debug, Clone, PartialEq, Eq)]

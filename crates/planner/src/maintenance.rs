@@ -6,10 +6,9 @@ use quorate_types::LogTime;
 use quorate_types::limits::{RECLAIMED_PER_COMMAND_MAX, SEGMENTS_PER_COMMAND_MAX};
 
 use crate::context::Context;
+use crate::limits::RESCAN_MS;
 use crate::state::PlannerState;
 
-/// The interval between scans for segments to seal or purge. A scan visits all growing segments.
-const SEGMENT_SCAN_INTERVAL_MS: u64 = 1_000;
 /// How often a leader records that it has waited for a purge. A restart loses at most this much of the wait.
 const PURGE_WAIT_STEP_MS: u64 = 60_000;
 
@@ -76,7 +75,7 @@ pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState
     let purge = purge(context, state);
     let is_complete = segments.len() < SEGMENTS_PER_COMMAND_MAX && purge.is_none();
     if is_complete {
-        state.segment_scan_at = LogTime(now.0.saturating_add(SEGMENT_SCAN_INTERVAL_MS));
+        state.segment_scan_at = LogTime(now.0.saturating_add(RESCAN_MS));
         context.run_again_at(state.segment_scan_at);
     }
     let seal = (!segments.is_empty()).then_some(DataCommand::SealSegments { segments });

@@ -7,13 +7,9 @@ use quorate_coordinator::{Assignment, CollectionId, QueryReplicaId, WorkKind};
 use quorate_types::LogTime;
 
 use crate::context::{Context, ReplicaSplit};
+use crate::limits::{RESCAN_MS, SAMPLE_MAX, SCAN_PAUSE_MS};
 use crate::moves::move_away;
 use crate::state::PlannerState;
-
-const COLLECTIONS_PER_RUN: usize = 32;
-const INTERVAL_MS: u64 = 100;
-/// The pause between two cycles.
-const CYCLE_PAUSE_MS: u64 = 500;
 
 /// Why a worker should stop serving a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +57,7 @@ pub(crate) fn relocate(context: &mut Context<'_>, state: &mut PlannerState) {
     collections.append(&mut context.unsettled);
     collections.extend(scan(context, state));
     for collection in collections {
-        if relocate_in(context, state, collection) && state.unsettled.len() < COLLECTIONS_PER_RUN {
+        if relocate_in(context, state, collection) && state.unsettled.len() < SAMPLE_MAX {
             state.unsettled.insert(collection);
         }
     }
@@ -75,11 +71,11 @@ fn scan(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<CollectionId
             context
                 .image
                 .loads_after(state.replica_scan_cursor)
-                .take(COLLECTIONS_PER_RUN),
+                .take(SAMPLE_MAX),
         );
-        let (cursor, pause_ms) = match loads.get(COLLECTIONS_PER_RUN - 1) {
-            Some(last) => (last.collection, INTERVAL_MS),
-            None => (CollectionId(0), CYCLE_PAUSE_MS),
+        let (cursor, pause_ms) = match loads.get(SAMPLE_MAX - 1) {
+            Some(last) => (last.collection, SCAN_PAUSE_MS),
+            None => (CollectionId(0), RESCAN_MS),
         };
         state.replica_scan_cursor = cursor;
         state.replica_scan_at = LogTime(context.now.0.saturating_add(pause_ms));

@@ -5,31 +5,19 @@
 use std::collections::BTreeSet;
 
 use quorate_coordinator::{CollectionId, Fault, UnassignedWork, WorkItemId, WorkKind, WorkState};
-use quorate_types::LogTime;
 
 use crate::context::Context;
+use crate::limits::SAMPLE_MAX;
 use crate::selection::Choice;
 use crate::state::PlannerState;
 use crate::{apart, containment, verdicts};
 
-/// Bounds the writes that an outage causes.
-const RETRIES_PER_SECOND: u64 = 5_000;
+/// So many throttled items in a row that find no worker show that the others would not either.
 const REFUSED_MAX: u32 = 64;
-const LOOKAHEAD_MAX: usize = 16;
-/// More workers are likely to follow a pool's first one. So for `START_MS`, a worker's share of the items that
-/// have waited for them is limited. It begins at `FIRST_SHARE`, and doubles in each `DOUBLING_MS`.
-const START_MS: u64 = 9_500;
-const FIRST_SHARE: u64 = 64;
-const DOUBLING_MS: u64 = 2_000;
 
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
-    let (image, now, mut refused) = (context.image, context.now, 0);
-    if state.retries.0 != now.0 / 1_000 {
-        state.retries = (now.0 / 1_000, 0);
-    }
+    let (image, mut refused) = (context.image, 0);
     let mut last = state.placement_cursors.remove(&kind);
-    let workers = context.workers.live.iter().filter(|_| state.is_pool);
-    let first_joined_at = workers.map(|worker| worker.profile.opened_at).min();
     let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
     for (examined, item) in image.unassigned_work_after(kind, last).enumerate() {
         if !context.can_add_move() {
@@ -50,9 +38,6 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
         if (item.priority, item.lane) == (0, 2) && refused >= REFUSED_MAX {
             return;
         }
-        if item.lane > 0 && state.retries.1 >= RETRIES_PER_SECOND {
-            continue;
-        }
         let (collection, replica, _) = item.work.parts();
         let is_per_replica = matches!(kind, WorkKind::QueryChannel | WorkKind::QuerySegment);
         if is_per_replica && unplaceable.contains(&(collection, replica)) {
@@ -70,16 +55,11 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
             continue;
         }
 
-        let share = first_joined_at
-            .filter(|at| item.free_at < *at)
-            .map_or(u64::MAX, |at| starting_share(at, now));
         match choose(context, state, item.work, &work_state) {
             Choice::WaitUntil(time) => context.run_again_at(time),
             Choice::Worker(to) if kind.is_task() && yields_slot(context, item, &work_state, to) => {}
-            Choice::Worker(to) if context.workers.live[to].count(kind) >= share => return,
             Choice::Worker(to) => {
                 context.assign(item.work, None, to, work_state.weight);
-                state.retries.1 += u64::from(item.lane > 0);
                 if item.lane == 0 && !context.placed_kinds.contains(&kind) {
                     context.placed_kinds.push(kind);
                 }
@@ -100,13 +80,6 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
     }
 }
 
-fn starting_share(first_joined_at: LogTime, now: LogTime) -> u64 {
-    match now.0.saturating_sub(first_joined_at.0) {
-        START_MS.. => u64::MAX,
-        age_ms => FIRST_SHARE << (age_ms / DOUBLING_MS),
-    }
-}
-
 /// A build that has timed out on a node lets those go first that have only timed out elsewhere. They may be the
 /// victims of a node that hangs, and another timeout would block the slot for many minutes.
 fn yields_slot(context: &mut Context<'_>, build: UnassignedWork, state: &WorkState, to: usize) -> bool {
@@ -115,7 +88,7 @@ fn yields_slot(context: &mut Context<'_>, build: UnassignedWork, state: &WorkSta
         return false;
     }
     let later = image.unassigned_work_after(build.work.kind(), Some(build));
-    let mut due = later.take(LOOKAHEAD_MAX).filter(|other| other.free_at <= now);
+    let mut due = later.take(SAMPLE_MAX).filter(|other| other.free_at <= now);
     due.any(|other| {
         image.work_state(other.work).is_some_and(|state| {
             state.last_fault() == Some(Fault::Hung)

@@ -11,12 +11,7 @@ use quorate_types::LogTime;
 
 use crate::admission::SHORT_QUEUE;
 use crate::context::{Context, ReplicaMembership, ReplicaSplit};
-use crate::workers::LiveWorker;
-
-/// After this many errors, or crashes while it loads, an item also tries the workers that it would otherwise avoid.
-pub(crate) const FAILURES_BEFORE_LAST_RESORT: u32 = 3;
-/// An item that failed below feature level 11 has no record of where, and rotates among this many workers.
-const RETRY_WORKERS_MAX: usize = 4;
+use crate::workers::{LiveWorker, STRIKES_MAX};
 
 /// Why a worker of the right kind is not eligible for an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,12 +92,6 @@ impl Context<'_> {
         let is_eligible = |index: &usize| self.why_ineligible(*index, work, &split).is_none();
         let eligible = || self.workers.by_load(kind).filter(is_eligible);
         let has_slot = |index: &usize| live[*index].has_free_slot(kind);
-        if state.failures > 0 && state.failed_on.is_empty() {
-            return eligible()
-                .filter(has_slot)
-                .take(state.failures as usize % RETRY_WORKERS_MAX + 1)
-                .last();
-        }
         // Tasks are never moved, so an unassigned task is the only possible trial.
         let needs_trial = |worker: &LiveWorker| {
             let is_fair = match &state.failed_on[..] {
@@ -127,7 +116,7 @@ impl Context<'_> {
             .failures
             .saturating_sub(state.interruptions)
             .saturating_sub(state.run_crashes());
-        let tries_all = errors >= FAILURES_BEFORE_LAST_RESORT;
+        let tries_all = errors >= STRIKES_MAX;
         let is_busy = |index: usize| state.is_throttled() && !live[index].admits_throttled(state);
         let mut best = None;
         let candidates = self.workers.by_preference(kind).filter(is_eligible);
@@ -184,13 +173,11 @@ impl Context<'_> {
         let channel_workers = self.channel_workers(work).to_vec();
         self.workers.sort_by_load(kind);
         let live = &self.workers.live;
-        let admits = |worker: &LiveWorker| worker.admits_move_from(&live[from], kind, now);
         let mut best = None;
         for index in self.workers.by_load(kind) {
             let worker = &live[index];
-            let is_blocked = !admits(worker) && !worker.is_worth_waiting_for(kind, now);
             let is_candidate = index != from
-                && !is_blocked
+                && worker.admits_move_from(&live[from], kind, now)
                 && !worker.has_just_failed(state, now)
                 && self.why_ineligible(index, work, &split).is_none();
             let failed_at = worker.last_failed(state);
@@ -207,7 +194,7 @@ impl Context<'_> {
                 }
             }
         }
-        best.map(|(_, index)| index).filter(|index| admits(&live[*index]))
+        best.map(|(_, index)| index)
     }
 
     /// A target that has yet to prove itself, for an item whose holder is no longer eligible. It gets a few at a time.

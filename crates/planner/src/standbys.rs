@@ -13,14 +13,16 @@ use quorate_coordinator::{
 };
 use quorate_types::LogTime;
 
-use crate::containment::{is_tied, next_copy_at, survivors_take_copies_at};
+use crate::containment::{STEADY_MS, is_tied, next_copy_at, survivors_take_copies_at};
 use crate::context::Context;
 use crate::deadline::{PATIENT_FACTOR, median_slowest_ms};
 use crate::hash::hash;
+use crate::limits::SCAN_PAUSE_MS;
 use crate::moves::SCAN_MAX;
 use crate::pauses::Pauses;
 use crate::state::PlannerState;
 use crate::takeover;
+use crate::workers::STRIKES_MAX;
 
 /// One run reads so many items. It reads all workers anyway, so while it changes fewer copies than this, it goes on
 /// to `ITEMS_PER_WORKER` items for each worker.
@@ -28,18 +30,12 @@ const ITEMS_PER_RUN: usize = 256;
 const ITEMS_PER_WORKER: usize = 4;
 /// More neighbours spread the copies more evenly, and cost more for each item.
 const NEIGHBOURS: usize = 64;
-/// Passes are this far apart, plus 1 ms for every ten items. After a change that leaves the workers as they
-/// were, they are a minute apart.
-const PASS_INTERVAL_MS: u64 = 100;
+/// After a change that leaves the workers as they were, passes are this far apart.
 const IDLE_INTERVAL_MS: u64 = 60_000;
 /// A worker gets no standby while it loads this many items, or an eighth of its own, because runs queue behind them.
 const LOADS_MAX: u64 = 32;
-/// An item with more errors and hangs gets no new standby until a run has lasted.
-const ITEM_FAILURES_MAX: u32 = 2;
 /// For this long an item avoids the workers on which its copies have failed.
 const AVOIDED_MS: u64 = 600_000;
-/// A worker that keeps crashing gets its full share of standbys once it has been up for this long.
-const STEADY_MS: u64 = 15_000;
 const NEVER: LogTime = LogTime(u64::MAX);
 
 /// A worker that can keep copies.
@@ -125,7 +121,7 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
             .map(|worker| worker.count(POOL_KIND))
             .sum(),
     };
-    let earliest = after(state.copies.began_at, PASS_INTERVAL_MS + items / 10);
+    let earliest = after(state.copies.began_at, SCAN_PAUSE_MS + items / 10);
     if state.copies.after.is_none() && now < earliest {
         context.run_again_at(earliest);
         return None;
@@ -196,7 +192,7 @@ pub(crate) fn maintain(context: &mut Context<'_>, state: &mut PlannerState) -> O
     scan.due_at = if changes.is_empty() { due_at } else { now };
     // The state may have changed during the pass.
     context.poll();
-    context.run_again_at(scan.due_at.max(after(now, PASS_INTERVAL_MS)));
+    context.run_again_at(scan.due_at.max(after(now, SCAN_PAUSE_MS)));
     context.must_run_again |= scan.after.is_some();
     (!changes.is_empty()).then_some(CoordinatorCommand::Work(WorkCommand::ChangeCopies { changes }))
 }
@@ -339,8 +335,7 @@ impl Pass<'_> {
         }
         // Only counted crashes keep the copies of poison off the survivors.
         let is_contained = item.crashes.is_some() && item.last_fault() == Some(Fault::Crashed);
-        let keeps_failing =
-            !is_contained && item.failures.saturating_sub(item.run_crashes()) > ITEM_FAILURES_MAX;
+        let keeps_failing = !is_contained && item.failures.saturating_sub(item.run_crashes()) >= STRIKES_MAX;
         if keeps_failing || !self.has_reached(next_copy_at(work, item)) {
             return None;
         }

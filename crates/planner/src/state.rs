@@ -50,8 +50,6 @@ pub struct PlannerState {
     pub(crate) probes: Probes,
     /// The last outdated item that was read, if more may follow.
     pub(crate) update_cursor: Option<WorkItemId>,
-    /// The current second, and the number of retries in it.
-    pub(crate) retries: (u64, u64),
     pub(crate) queues_at: LogTime,
     /// An exclusive item that each slow worker must release, and when that was first seen.
     pub(crate) releases: BTreeMap<WorkerId, (WorkItemId, LogTime)>,

@@ -7,19 +7,16 @@ use quorate_coordinator::WorkKind;
 use quorate_types::LogTime;
 
 use crate::context::Context;
+use crate::limits::{RESCAN_MS, SAMPLE_MAX};
 use crate::moves::{can_start_move, movable};
 use crate::state::PlannerState;
-
-const INTERVAL_MS: u64 = 1_000;
-/// The most assignments of each other worker that are considered for a trial.
-const CANDIDATES_MAX: usize = 16;
 
 pub(crate) fn start_trials(context: &mut Context<'_>, state: &mut PlannerState) {
     let now = context.now;
     if now < state.trials_at {
         return;
     }
-    state.trials_at = LogTime(now.0.saturating_add(INTERVAL_MS));
+    state.trials_at = LogTime(now.0.saturating_add(RESCAN_MS));
     for to in 0..context.workers.live.len() {
         let worker = &context.workers.live[to];
         let due = worker.faults.iter().filter(|faults| {
@@ -50,7 +47,7 @@ fn start_trial(context: &mut Context<'_>, state: &mut PlannerState, to: usize, k
         let (from, epoch) = (source.id, source.profile.epoch);
         let assignments = image
             .assignments_of_kind(from, kind, None)
-            .take(CANDIDATES_MAX)
+            .take(SAMPLE_MAX)
             .filter(|run| run.is_held(epoch) && !source.is_on_trial_with(run.work));
         for (work, work_state) in movable(context, state, assignments) {
             let split = context.replica_split_for(work);

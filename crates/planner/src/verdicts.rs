@@ -4,6 +4,7 @@ use quorate_coordinator::{WorkCommand, WorkItemId, WorkKind, WorkState, backoff_
 use quorate_types::LogTime;
 
 use crate::context::Context;
+use crate::limits::SAMPLE_MAX;
 
 /// One crash of an item that loads alone can be chance.
 const CRASHES_ALONE: u32 = 2;
@@ -14,7 +15,6 @@ const DAY_MS: u64 = 86_400_000;
 const CENTURY_MS: u64 = 36_500 * DAY_MS;
 /// This is well above the longest delay between two copies.
 const COPY_CRASHES_KEPT_MS: u64 = 30 * MINUTE_MS;
-const ITEMS_READ_MAX: usize = 8;
 
 /// The verdict on an unassigned item that keeps crashing workers before it is ready, while other items load.
 pub(crate) fn for_load_crashes(work: WorkItemId, item: &WorkState) -> Option<WorkCommand> {
@@ -80,7 +80,7 @@ pub(crate) fn for_highest_count(context: &Context<'_>) -> Option<WorkCommand> {
 /// A ready copy clears the crashes of earlier ones. This clears them if the item has needed no copy since.
 pub(crate) fn forget_old_copy_crashes(context: &mut Context<'_>) {
     let image = context.image;
-    for (_, work) in image.crashed_work().take(ITEMS_READ_MAX) {
+    for (_, work) in image.crashed_work().take(SAMPLE_MAX) {
         // The crashes of a new payload keep it from the last worker.
         let item = image.work_state(work).filter(|item| !item.outdated);
         if let Some(failures) = item.and_then(|item| item.copy_failures)

@@ -14,8 +14,9 @@ use quorate_types::LogTime;
 use crate::profile::{Utilization, WorkerProfile};
 use crate::state::{InFlightMove, PlannerState};
 
-/// After so many failures in a row, a worker is not counted on.
-const ROUNDS_MAX: u32 = 3;
+/// After so many failures in a row, a worker is not counted on. An item then also tries the workers that it would
+/// otherwise avoid, and gets no new standby.
+pub(crate) const STRIKES_MAX: u32 = 3;
 /// A worker with so few items is not overloaded, however idle the others are.
 const FEW_ITEMS: u64 = 2;
 
@@ -125,7 +126,7 @@ impl LiveWorker {
     pub(crate) fn keeps_failing(&self) -> bool {
         self.faults
             .iter()
-            .any(|faults| faults.sick || faults.rounds >= ROUNDS_MAX || faults.fault == Fault::Hung)
+            .any(|faults| faults.sick || faults.rounds >= STRIKES_MAX || faults.fault == Fault::Hung)
     }
 
     /// Whether the session has succeeded in this kind of work, and nothing speaks against it.
@@ -286,7 +287,7 @@ impl Workers {
                     .trials
                     .extend(image.proven_at(&faults).map(|at| (faults.kind, at)));
                 // One restart must not hide later failures, or a query replica would count on the node for ever.
-                if !faults.is_one_restart() || (faults.rounds >= ROUNDS_MAX && !faults.kind.is_exclusive()) {
+                if !faults.is_one_restart() || (faults.rounds >= STRIKES_MAX && !faults.kind.is_exclusive()) {
                     worker.faults.push(faults);
                 }
             }
@@ -345,6 +346,7 @@ impl Workers {
     }
 
     /// Trusts the workers that only restart, where distrust would pile the items on one worker or hold up a drain.
+    /// Without it, a failover drill leaves 23 of 30 items on one of three workers.
     fn overlook_restarts(&mut self) {
         for &kind in WorkKind::ALL.iter().filter(|kind| !kind.is_task()) {
             let is_piling = self.is_lopsided && kind == WorkKind::DataChannel;

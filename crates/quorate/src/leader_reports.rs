@@ -73,7 +73,7 @@ impl LeaderGuard {
             reports: BTreeMap::new(),
             tokens: BTreeMap::new(),
             last_reports: self.kept_reports().watch_last(pool, prefix),
-            items: self.store().subscribe_to_pool(pool, interest),
+            items: self.store().pool_feeds.subscribe(pool, interest),
             has_read: false,
             next_read: Instant::now(),
         }

@@ -29,6 +29,7 @@ use crate::listen::{self, ListenAddresses, OpenPorts};
 use crate::lockout::{self, Risks};
 use crate::secrets::AcceptedSecrets;
 use crate::store::handle::KeyStore;
+use crate::store::pool_feed::PoolFeeds;
 use crate::store::quiet_tables::QuietTables;
 use crate::tls::{LoadedTls, TlsSettings};
 
@@ -350,8 +351,7 @@ impl StartOptions {
                 draining: lifecycle.stopping.child_token(),
                 health,
                 quiet_tables: Arc::new(QuietTables::new()),
-                pool_feeds: Arc::default(),
-                runtime: program.clone(),
+                pool_feeds: PoolFeeds::new(replica.clone(), lifecycle.stopping.clone(), program.clone()),
             };
             let (started, routes) =
                 self.application

@@ -1,16 +1,13 @@
-//! [`Callee`], which chooses the owner for each attempt of a call.
+//! [`Callee`]: the owners to which a call may go.
 
 use std::fmt;
 
 use quorate_host::entropy;
-use tokio::time::timeout;
 
 use super::table::{Owner, Table};
-use super::{Routes, SAME_OWNER_PAUSE};
-use crate::error::Error;
 
 /// The key and the token of an owner that a call has tried.
-type Tried = (String, u64);
+pub(super) type Tried = (String, u64);
 
 #[derive(Clone, Copy)]
 pub(super) enum Callee<'a> {
@@ -21,32 +18,6 @@ pub(super) enum Callee<'a> {
 }
 
 impl Callee<'_> {
-    /// Waits for a ready owner. One that has `failed` gets another attempt only after a pause.
-    pub(super) async fn next_owner(self, routes: &Routes, failed: &mut Vec<Tried>) -> Result<Owner, Error> {
-        match self {
-            Self::Item(key) => {
-                if let Some((_, token)) = failed.pop() {
-                    routes.pause(key, token).await;
-                }
-                routes.wait_for_owner(key).await
-            }
-            Self::AnyUnder(prefix) => loop {
-                let mut chosen = None;
-                let found = routes.wait(|table| {
-                    chosen = choose(table, prefix, failed);
-                    chosen.is_some()
-                });
-                match timeout(SAME_OWNER_PAUSE, found).await {
-                    Ok(found) => found?,
-                    Err(_) => failed.clear(),
-                }
-                if let Some(owner) = chosen {
-                    return Ok(owner);
-                }
-            },
-        }
-    }
-
     /// Whether the call should stop waiting for the response of this owner.
     pub(super) fn gives_up(self, table: &Table, (key, token): &Tried, is_idempotent: bool) -> bool {
         match self {
@@ -60,7 +31,8 @@ impl Callee<'_> {
     }
 }
 
-fn choose(table: &Table, prefix: &str, failed: &[Tried]) -> Option<Owner> {
+/// A random ready owner that has not failed.
+pub(super) fn choose(table: &Table, prefix: &str, failed: &[Tried]) -> Option<Owner> {
     let has_failed = |ready: &(&str, u64)| failed.iter().any(|(key, token)| (key.as_str(), *token) == *ready);
     let untried = Vec::from_iter(table.ready_under(prefix).filter(|ready| !has_failed(ready)));
     let index = entropy::random_u64().checked_rem(untried.len() as u64)?;

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::error::{Error, Outcome};
 use crate::pool::Pool;
 pub use attempt::AttemptError;
-use callee::Callee;
+use callee::{Callee, Tried, choose};
 pub use table::Owner;
 use table::Table;
 
@@ -129,7 +129,7 @@ impl Routes {
         let attempts = async {
             let mut failed = Vec::new();
             loop {
-                let owner = callee.next_owner(self, &mut failed).await?;
+                let owner = self.owner_to_try(callee, &mut failed).await?;
                 let tried = (owner.key.clone(), owner.token);
                 last_error = Some("no response".into());
                 let failure: AttemptError = tokio::select! {
@@ -210,6 +210,32 @@ impl Routes {
             .borrow()
             .current_at
             .map_or(Duration::MAX, |at| at.elapsed())
+    }
+
+    /// Waits for a ready owner. One that has `failed` gets another attempt only after a pause.
+    async fn owner_to_try(&self, callee: Callee<'_>, failed: &mut Vec<Tried>) -> Result<Owner, Error> {
+        match callee {
+            Callee::Item(key) => {
+                if let Some((_, token)) = failed.pop() {
+                    self.pause(key, token).await;
+                }
+                self.wait_for_owner(key).await
+            }
+            Callee::AnyUnder(prefix) => loop {
+                let mut chosen = None;
+                let found = self.wait(|table| {
+                    chosen = choose(table, prefix, failed);
+                    chosen.is_some()
+                });
+                match timeout(SAME_OWNER_PAUSE, found).await {
+                    Ok(found) => found?,
+                    Err(_) => failed.clear(),
+                }
+                if let Some(owner) = chosen {
+                    return Ok(owner);
+                }
+            },
+        }
     }
 
     async fn wait_for_owner(&self, key: &str) -> Result<Owner, Error> {

@@ -79,7 +79,8 @@ pub(crate) fn open(
     {
         fence(txn, old);
     } else if let Some(old) = replaced {
-        let may_inherit = !copies::are_used_by(txn, old);
+        // The successor would start each item that it inherits.
+        let may_inherit = !copies::are_used_by(txn, old) && !holds_item_off_target(txn, old);
         if crash::record(txn, old, may_inherit) {
             worker_id = remove(txn, old).and_then(|old| old.work_as);
         } else {
@@ -112,6 +113,16 @@ pub(crate) fn open(
         epoch: session.epoch,
         replaced,
     })
+}
+
+fn holds_item_off_target(txn: &Txn<'_>, id: LeaseId) -> bool {
+    let holder = session::get(txn, id).and_then(|session| session.work_as);
+    holder
+        .filter(|_| txn.scope() != Scope::ROOT)
+        .is_some_and(|holder| {
+            work::worker::assignments(txn, holder)
+                .any(|run| work::work_state(txn, run.work).is_some_and(|item| item.is_off_target))
+        })
 }
 
 /// Ends a session whose worker may still be working. An awaited worker's lease stays, without any further renewal,

@@ -12,10 +12,10 @@ use super::job;
 use super::policy::POLICY;
 use super::row::{
     ASSIGNMENTS, Assignment, COPIES, CRASHED, IN_TRANSIT, OUTDATED, REVIEWS, SET_ASIDE, UNASSIGNED,
-    WORK_ITEMS, crashed_key, outdated_key, queue_key, review_key, transit_key,
+    WORK_ITEMS, crashed_key, off_target_key, outdated_key, queue_key, review_key, transit_key,
 };
 use super::state::WorkState;
-use super::target::{OFF_TARGET, off_target_key};
+use super::target::OFF_TARGET;
 use super::worker::{self, WorkLoad, WorkerState};
 use crate::object_id::{LeaseId, WorkerId};
 

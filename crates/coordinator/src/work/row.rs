@@ -7,6 +7,7 @@ use quorate_types::{Epoch, LogTime};
 
 use super::item::{WorkItemId, WorkKind};
 use super::state::WorkState;
+use super::target::{OffTargetKey, name_hash};
 use crate::object_id::{CollectionId, WorkerId};
 use crate::session::Session;
 
@@ -97,6 +98,19 @@ pub(crate) fn transit_key(work: WorkItemId, state: &WorkState) -> Option<(Worker
     state
         .in_transit
         .then(|| (state.next.or(state.holder).unwrap_or(WorkerId(0)), work))
+}
+
+pub(crate) fn off_target_key(work: WorkItemId, state: &WorkState) -> Option<OffTargetKey> {
+    let name = name_hash(&state.target.as_ref()?.worker);
+    if state.needs_worker() {
+        return Some((name, (state.free_at.0, (0, work))));
+    }
+    let needs_move = state.is_off_target && !(state.is_moving() || state.is_stopping || state.revoked);
+    let due_at = state
+        .copy_failures
+        .as_ref()
+        .map_or(0, |failures| failures.retry_at.0);
+    needs_move.then_some((name, (due_at, (1, work))))
 }
 
 pub(crate) fn review_key(work: WorkItemId, state: &WorkState) -> Option<(u64, WorkItemId)> {

@@ -9,7 +9,6 @@ use quorate_format::v1;
 use quorate_state::{DigestInput, Table, TableTag, stored_struct};
 
 use super::item::WorkItemId;
-use super::state::WorkState;
 
 pub(crate) const OFF_TARGET: Table<OffTargetKey, ()> = Table::new(TableTag::OffTargetWork);
 
@@ -34,17 +33,4 @@ pub(crate) fn name_hash(worker: &str) -> u64 {
     DigestInput::new(b'w', worker.len())
         .bytes(worker.as_bytes())
         .digest() as u64
-}
-
-pub(crate) fn off_target_key(work: WorkItemId, state: &WorkState) -> Option<OffTargetKey> {
-    let name = name_hash(&state.target.as_ref()?.worker);
-    if state.needs_worker() {
-        return Some((name, (state.free_at.0, (0, work))));
-    }
-    let needs_move = state.is_off_target && !(state.is_moving() || state.is_stopping || state.revoked);
-    let due_at = state
-        .copy_failures
-        .as_ref()
-        .map_or(0, |failures| failures.retry_at.0);
-    needs_move.then_some((name, (due_at, (1, work))))
 }

@@ -9,11 +9,11 @@ use super::copy::WorkCopy;
 use super::item::WorkItemId;
 use super::row::{
     ASSIGNMENTS, ASSIGNMENTS_WITH_TOKENS, Assignment, COPIES, CRASHED, IN_TRANSIT, OUTDATED, REVIEWS,
-    SET_ASIDE, UNASSIGNED, WORK_ITEMS, WithToken, crashed_key, outdated_key, queue_key, review_key,
-    transit_key,
+    SET_ASIDE, UNASSIGNED, WORK_ITEMS, WithToken, crashed_key, off_target_key, outdated_key, queue_key,
+    review_key, transit_key,
 };
 use super::state::WorkState;
-use super::target::{OFF_TARGET, off_target_key};
+use super::target::OFF_TARGET;
 use super::{name, worker};
 use crate::txn::Txn;
 

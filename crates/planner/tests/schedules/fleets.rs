@@ -160,27 +160,16 @@ fn without_workers(count: usize) -> World<Real> {
 }
 
 #[test]
-fn the_first_worker_of_a_fleet_does_not_get_the_whole_pool() {
+fn the_first_worker_of_a_fleet_starts_the_pool_and_shares_it_with_the_later_ones() {
     let mut world = without_workers(1_000);
     for _ in 0..25 {
         world.apply(Event::Start(None));
         world.run(200);
-        assert!(
-            world.counts().iter().all(|count| *count <= 128),
-            "{:?}",
-            world.counts()
-        );
     }
-    assert!(world.within(60_000, all_run));
-}
-
-#[test]
-fn a_lone_worker_gets_a_small_pool_at_once_and_any_within_ten_seconds() {
-    for (count, delay_ms) in [(64, 0), (2_100, 10_000)] {
-        let mut world = without_workers(count);
-        world.apply(Event::Start(None));
-        assert!(world.within(delay_ms + 600, all_run), "{count}");
-    }
+    assert!(world.within(60_000, |world| {
+        let counts = world.counts();
+        all_run(world) && counts[1..].iter().all(|count| (35..=45).contains(count))
+    }));
 }
 
 #[test]

@@ -358,3 +358,41 @@ fn cost_of_a_start_a_failover_and_a_return() {
         println!("{items} items: {} ms of CPU time", cpu_ms() - before);
     }
 }
+
+/// Each worker has four loaders, and gets so many items that each of them is taken.
+fn with_full_loaders(defect: Defect) -> World<Real> {
+    let setup = Setup {
+        loaders: 4,
+        is_strict: false,
+        reports_progress: true,
+        ..setup(5, 100)
+    };
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup);
+    world.run(100_000);
+    world.apply(Event::Put(30, defect));
+    world.run(5_000);
+    world
+}
+
+#[test]
+fn good_items_wait_for_one_deadline_behind_items_that_hang() {
+    let mut world = with_full_loaders(Defect::Hangs);
+    world.apply(Event::Kill(0));
+    world.run(2_000);
+    assert!(!all_run(&world) && world.within(40_000, all_run));
+}
+
+#[test]
+fn slow_loads_that_report_progress_are_not_taken_away_for_the_items_behind_them() {
+    let mut world = with_full_loaders(Defect::Slow(100_000));
+    world.apply(Event::Kill(0));
+    world.run(90_000);
+    let pool = world.control.pool();
+    let timeouts = |work: &_| {
+        pool.work_state(*work)
+            .unwrap()
+            .retry
+            .map_or(0, |retry| retry.timeouts)
+    };
+    assert_eq!(world.control.items.iter().map(timeouts).max(), Some(0));
+}

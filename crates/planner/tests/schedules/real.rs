@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_coordinator::{
-    CloseSession, CoordinatorCommand as Command, CoordinatorState, HealthTransition, LeaseId,
+    CloseSession, CoordinatorCommand as Command, CoordinatorState, HealthTransition, ItemTarget, LeaseId,
     POOL_WORKER_KIND, PREPARES_CAPACITY, PolicySettings, PoolChange, PoolView, REPORTS_TAKEOVER_CAPACITY,
     RunReport, STRICT_CAPACITY, Session, WorkCommand, WorkItemId, WorkReport, WorkStatus, Worker, WorkerId,
     WorkerUpdate,
@@ -36,7 +36,9 @@ pub(crate) struct Real {
     pub(crate) log: Option<Vec<HealthTransition>>,
     pub(crate) items: Vec<WorkItemId>,
     /// The only worker on which each of these items may start; empty for none.
-    pub(crate) targets: BTreeMap<usize, String>,
+    targets: BTreeMap<usize, String>,
+    /// Those of `changed` that were committed before their item got its present target.
+    before_target: BTreeSet<(WorkerId, WorkItemId)>,
     sessions: BTreeMap<SessionId, Session>,
     ended: Vec<SessionId>,
     frozen: BTreeSet<SessionId>,
@@ -77,6 +79,22 @@ impl Real {
 
     pub(crate) fn change(&mut self, change: PoolChange) {
         self.apply(&Command::Pool(change.in_pool("p")));
+    }
+
+    /// `Some("")` lets the item wait.
+    pub(crate) fn set_target(&mut self, item: usize, worker: Option<&str>) {
+        match worker {
+            Some(worker) => self.targets.insert(item, worker.to_owned()),
+            None => self.targets.remove(&item),
+        };
+        let unsent = self.changed.iter().filter(|(_, work)| *work == self.items[item]);
+        self.before_target.extend(unsent);
+        let target = worker.map(|worker| ItemTarget {
+            worker: worker.to_owned(),
+            wait_reason: if worker.is_empty() { "told to" } else { "" }.to_owned(),
+        });
+        let key = item.to_string();
+        self.change(PoolChange::SetTarget { key, target });
     }
 
     pub(crate) fn apply(&mut self, command: &Command) {
@@ -265,7 +283,7 @@ impl Control for Real {
                 self.apply(&command);
             }
         }
-        let pool = self.pool();
+        let (pool, before_target) = (self.pool(), std::mem::take(&mut self.before_target));
         let orders = std::mem::take(&mut self.changed)
             .into_iter()
             .filter_map(|(worker, work)| {
@@ -281,7 +299,9 @@ impl Control for Real {
                     (None, None) => (0, Action::Forget),
                 };
                 let item = self.items.binary_search(&work).unwrap();
-                if let (Action::Run(_) | Action::Prepare, Some(target)) = (action, self.targets.get(&item)) {
+                if let (Action::Run(_) | Action::Prepare, Some(target)) = (action, self.targets.get(&item))
+                    && !before_target.contains(&(worker, work))
+                {
                     assert_eq!(session.worker.name, *target, "item {item} starts off its target");
                 }
                 Some(Order {

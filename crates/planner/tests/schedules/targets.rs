@@ -2,7 +2,7 @@
 //!
 //! `Real` asserts that no item starts off its target, and `World` that none has two owners.
 
-use quorate_coordinator::{ItemTarget, PoolChange, WorkCommand, audit_rows};
+use quorate_coordinator::{PoolChange, WorkCommand, audit_rows};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 
 use crate::real::Real;
@@ -10,20 +10,6 @@ use crate::schedule::{Event, KINDS, Random, Schedule, Setup};
 use crate::standbys::{run_without_reload, slow, start};
 use crate::world::World;
 use crate::{REPAIR_MS, SHORT_RUN_ITEMS_MAX, chosen_seeds};
-
-/// `Some("")` lets the item wait.
-fn set_target(real: &mut Real, item: usize, worker: Option<&str>) {
-    match worker {
-        Some(worker) => real.targets.insert(item, worker.to_owned()),
-        None => real.targets.remove(&item),
-    };
-    let target = worker.map(|worker| ItemTarget {
-        worker: worker.to_owned(),
-        wait_reason: if worker.is_empty() { "told to" } else { "" }.to_owned(),
-    });
-    let key = item.to_string();
-    real.change(PoolChange::SetTarget { key, target });
-}
 
 fn run(seed: u64) {
     let (schedule, mut random) = (Schedule::new(seed, SHORT_RUN_ITEMS_MAX), Random(!seed));
@@ -45,7 +31,7 @@ fn run(seed: u64) {
                 // The last name has no worker.
                 let name = format!("w{}", random.below(setup.workers + 1));
                 let target = [None, Some(""), Some(&*name), Some(&*name), Some(&*name)][random.below(5)];
-                set_target(&mut world.control, random.below(setup.items), target);
+                world.control.set_target(random.below(setup.items), target);
             }
             world.step();
         }
@@ -58,7 +44,7 @@ fn run(seed: u64) {
 
     let places = Vec::from_iter((0..setup.items).map(|_| random.below(setup.workers)));
     for (item, worker) in places.iter().enumerate() {
-        set_target(&mut world.control, item, Some(&format!("w{worker}")));
+        world.control.set_target(item, Some(&format!("w{worker}")));
     }
     world.repair_items();
     world
@@ -78,13 +64,13 @@ fn random_schedules_start_items_only_at_their_targets() {
 #[test]
 fn all_items_move_at_once_and_without_a_pause_if_their_target_prepares() {
     let mut world = start(slow(3, 30), 0);
-    (0..30).for_each(|item| set_target(&mut world.control, item, Some("w2")));
+    (0..30).for_each(|item| world.control.set_target(item, Some("w2")));
     run_without_reload(&mut world, 12_000);
     assert_eq!(world.counts(), [0, 0, 30]);
     run_without_reload(&mut world, 60_000);
     assert_eq!(world.counts(), [0, 0, 30], "balancing leaves them alone");
 
-    (0..30).for_each(|item| set_target(&mut world.control, item, None));
+    (0..30).for_each(|item| world.control.set_target(item, None));
     assert!(world.within(120_000, World::is_balanced));
 }
 
@@ -92,11 +78,25 @@ fn all_items_move_at_once_and_without_a_pause_if_their_target_prepares() {
 fn an_item_stays_with_its_owner_until_its_target_joins() {
     let mut world = start(slow(2, 1), 1);
     let (owner, token) = (world.owner(0), world.token(0));
-    set_target(&mut world.control, 0, Some("w2"));
+    world.control.set_target(0, Some("w2"));
     world.run(60_000);
     assert_eq!((world.owner(0), world.token(0)), (owner, token));
     assert_eq!(world.standbys(), [0, 0]);
     world.apply(Event::Start(None));
     run_without_reload(&mut world, 8_000);
     assert_eq!(world.owner(0), Some(2));
+}
+
+#[test]
+fn a_restarted_worker_does_not_inherit_an_item_that_has_another_target() {
+    let setup = Setup {
+        is_strict: false,
+        restart_ms: 200,
+        ..slow(1, 1)
+    };
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup);
+    world.control.set_target(0, Some("absent"));
+    world.run(1_000);
+    world.apply(Event::Kill(0));
+    assert!(!world.within(60_000, |world| world.is_served(0)));
 }

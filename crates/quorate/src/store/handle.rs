@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::{Replica, Unavailable};
-use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -33,8 +32,6 @@ pub struct KeyStore {
     pub(crate) health: Arc<Health>,
     pub(crate) quiet_tables: Arc<QuietTables>,
     pub(crate) pool_feeds: Arc<PoolFeeds>,
-    /// The runtime of the program's tasks.
-    pub(crate) runtime: Handle,
 }
 
 impl KeyStore {

@@ -12,24 +12,29 @@ use std::sync::{Arc, Once, Weak};
 
 use parking_lot::Mutex;
 use quorate_coordinator::{PoolView, Relisted};
-use quorate_replica::{Unavailable, WatchCancelled};
+use quorate_replica::{Replica, Unavailable, WatchCancelled};
 use quorate_types::Revision;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::error::StoreError;
-use super::handle::KeyStore;
 use super::snapshot::Snapshot;
 
 /// A subscription that is not read for so long lists the pool again instead, which bounds its memory.
 const PENDING_MAX: usize = 100_000;
 
-/// The feeds of a replica, by pool.
-#[derive(Default)]
-pub(crate) struct PoolFeeds(Mutex<BTreeMap<String, Weak<Feed>>>);
+/// The feeds of a replica.
+pub(crate) struct PoolFeeds {
+    replica: Replica,
+    /// Cancelled when the replica stops.
+    stopped: CancellationToken,
+    runtime: Handle,
+    by_pool: Mutex<BTreeMap<String, Weak<Feed>>>,
+}
 
 struct Feed {
-    store: KeyStore,
+    feeds: Arc<PoolFeeds>,
     pool: String,
     state: Mutex<State>,
     task: Once,
@@ -65,12 +70,21 @@ pub(crate) struct Subscription {
     changed: Arc<Notify>,
 }
 
-impl KeyStore {
-    pub(crate) fn subscribe_to_pool(&self, pool: &str, interest: Interest) -> Subscription {
-        let mut feeds = self.pool_feeds.0.lock();
+impl PoolFeeds {
+    pub(crate) fn new(replica: Replica, stopped: CancellationToken, runtime: Handle) -> Arc<Self> {
+        Arc::new(Self {
+            replica,
+            stopped,
+            runtime,
+            by_pool: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn subscribe(self: &Arc<Self>, pool: &str, interest: Interest) -> Subscription {
+        let mut feeds = self.by_pool.lock();
         let feed = feeds.get(pool).and_then(Weak::upgrade).unwrap_or_else(|| {
             let feed = Arc::new(Feed {
-                store: self.clone(),
+                feeds: Arc::clone(self),
                 pool: pool.to_owned(),
                 state: Mutex::default(),
                 task: Once::new(),
@@ -96,10 +110,6 @@ impl KeyStore {
 }
 
 impl Subscription {
-    pub(crate) fn store(&self) -> &KeyStore {
-        &self.feed.store
-    }
-
     pub(crate) fn pool(&self) -> &str {
         &self.feed.pool
     }
@@ -119,11 +129,16 @@ impl Subscription {
     pub(crate) async fn changed(&self) -> Result<(), StoreError> {
         self.feed.task.call_once(|| {
             let (feed, unused) = (Arc::downgrade(&self.feed), self.feed.unused.token().clone());
-            self.store()
+            self.feed
+                .feeds
                 .runtime
                 .spawn(unused.run_until_cancelled_owned(follow(feed)));
         });
-        let changed = self.store().stopped.run_until_cancelled(self.changed.notified());
+        let changed = self
+            .feed
+            .feeds
+            .stopped
+            .run_until_cancelled(self.changed.notified());
         changed
             .await
             .ok_or_else(|| StoreError::unavailable(Unavailable::Stopped))
@@ -148,7 +163,7 @@ async fn follow(feed: Weak<Feed>) -> Option<()> {
         let watcher = {
             let feed = feed.upgrade()?;
             let snapshot = feed.advance(&mut feed.state.lock()).ok();
-            snapshot.and_then(|snapshot| feed.store.replica.watch(snapshot.0.revision().next()).ok())
+            snapshot.and_then(|snapshot| feed.feeds.replica.watch(snapshot.0.revision().next()).ok())
         };
         // After a compaction, the feed finds the history missing, and has the pool listed again.
         let Some(mut watcher) = watcher else { break };
@@ -164,7 +179,12 @@ async fn follow(feed: Weak<Feed>) -> Option<()> {
 
 impl Feed {
     fn advance(&self, state: &mut State) -> Result<Snapshot, StoreError> {
-        let snapshot = self.store.read_local()?;
+        let snapshot = Snapshot(
+            self.feeds
+                .replica
+                .stale_image()
+                .map_err(StoreError::unavailable)?,
+        );
         let revision = snapshot.0.revision();
         if state.position.is_some_and(|(told, _)| told == revision) {
             return Ok(snapshot);

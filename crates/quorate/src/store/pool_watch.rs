@@ -43,6 +43,7 @@ pub struct PoolChanges {
 /// Follows the workers and items of a pool. See [`KeyStore::watch_pool`].
 #[derive(Debug)]
 pub struct PoolWatch {
+    store: KeyStore,
     subscription: Subscription,
     prefix: Option<String>,
     has_workers: bool,
@@ -78,7 +79,8 @@ impl PoolWatch {
             workers: has_workers,
         };
         Self {
-            subscription: store.subscribe_to_pool(pool, interest),
+            store: store.clone(),
+            subscription: store.pool_feeds.subscribe(pool, interest),
             prefix,
             has_workers,
             is_current: false,
@@ -103,11 +105,10 @@ impl PoolWatch {
     /// has returned. Cancel-safe.
     pub async fn refresh(&mut self) -> Result<PoolChanges, StoreError> {
         if !self.is_current {
-            let store = self.subscription.store();
             // A replica that lags could take items that it has yet to hear of for stopped.
             match self.prefix {
-                Some(_) => store.read().await?,
-                None => store.read_after(0).await?,
+                Some(_) => self.store.read().await?,
+                None => self.store.read_after(0).await?,
             };
             self.is_current = true;
         }
