@@ -66,7 +66,7 @@ func (p *passwordTLS) ClientHandshake(ctx context.Context, _ string, conn net.Co
 	if _, isRefused := errors.AsType[*tls.CertificateVerificationError](err); isRefused {
 		err = errUnknownPassword
 	} else if err != nil && ctx.Err() == nil {
-		err = fmt.Errorf("does not answer with TLS (%w); for a replica of 0.10.0 or without a secret, and for an HTTP/2 load balancer, write http:// before the seeds", err)
+		err = fmt.Errorf("does not answer with TLS (%w); it may be down or overloaded. Only for a replica of 0.10.0 or without a secret, and for an HTTP/2 load balancer, write http:// before the seeds, which sends the password in the clear", err)
 	}
 	return conn, info, err
 }
@@ -81,15 +81,15 @@ func (p *passwordTLS) currentCA() (*passwordCA, error) {
 		return p.latest, nil
 	}
 	if err == nil {
-		p.latest, err = derivePasswordCA(password)
+		p.latest, err = derivePasswordCA(p.config.User, password)
 	}
 	return p.latest, err
 }
 
-func derivePasswordCA(password string) (*passwordCA, error) {
+func derivePasswordCA(user, password string) (*passwordCA, error) {
 	derive := func(label string) []byte {
 		mac := hmac.New(sha256.New, []byte(strings.TrimSpace(password)))
-		mac.Write([]byte(label))
+		mac.Write([]byte(label + " " + user))
 		return mac.Sum(nil)
 	}
 	id, scalar := hex.EncodeToString(derive("quorate login name")[:8]), derive("quorate login key")

@@ -9,12 +9,12 @@ import (
 
 // The Rust and Python clients test the same values.
 func TestWhatDerivesFromAPasswordNeverChanges(t *testing.T) {
-	ca, err := derivePasswordCA(" password\n")
+	ca, err := derivePasswordCA("quorate-worker", " password\n")
 	equal(t, err, nil)
-	equal(t, ca.host, "53b06c100e8d3fc8.login.quorate.invalid")
+	equal(t, ca.host, "b7355ccc203054db.login.quorate.invalid")
 	public, err := ca.certificate.Leaf.PublicKey.(*ecdsa.PublicKey).Bytes()
 	equal(t, err, nil)
-	equal(t, hex.EncodeToString(public[:9]), "04685d9b4fde79131d")
+	equal(t, hex.EncodeToString(public[:9]), "049c70843f7d697255")
 }
 
 func TestEachHandshakeUsesTheLastPasswordThatTheFileHad(t *testing.T) {

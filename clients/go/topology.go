@@ -152,7 +152,9 @@ func (t *topology) wait(ctx context.Context) *route {
 	return nil
 }
 
-// denial is the error of all calls while no replica responds, and most seeds do not know the password.
+var errNoResponseYet = errors.New("no response yet")
+
+// denial is the error of all calls while every seed has failed, and most do not know the password.
 func (t *topology) denial() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -175,6 +177,10 @@ func (t *topology) isDenied() bool {
 			return false
 		}
 		if slices.Contains(t.seeds, address) {
+			// It may be the only seed of the right cluster.
+			if r.err == errNoResponseYet {
+				return false
+			}
 			seeds++
 			// gRPC keeps only the text of a failed handshake.
 			if strings.Contains(r.err.Error(), errUnknownPassword.Error()) {
@@ -252,7 +258,7 @@ func (t *topology) links() (links []*connection) {
 func (t *topology) add(address string) *replica {
 	if t.replicas[address] == nil {
 		ctx, stop := context.WithCancel(t.ctx)
-		r := &replica{err: errors.New("no response yet"), redial: make(chan struct{}, 1), stop: stop}
+		r := &replica{err: errNoResponseYet, redial: make(chan struct{}, 1), stop: stop}
 		t.replicas[address] = r
 		if ctx.Err() == nil {
 			t.watchers.Go(func() { t.keepConnected(ctx, address, r) })

@@ -111,7 +111,10 @@ const ALLOWED_DEPS: &[(&str, &[&str])] = &[
             "quorate-api",
         ],
     ),
-    ("quorate-local", &["quorate-types", "quorate-client"]),
+    (
+        "quorate-local",
+        &["quorate-types", "quorate-tls", "quorate-client"],
+    ),
     (
         "quorate-bench",
         &[

@@ -33,14 +33,16 @@ def test_a_worker_needs_no_setting_for_tls(built, pool, cluster):
     assert not has_plaintext_worker(built, cluster)
 
 
-def test_a_wrong_password_is_final_at_startup(pool):
-    worker = pool.start("one", stderr=subprocess.PIPE, QUORATE_USER="quorate-worker:wrong")
+@pytest.mark.parametrize("is_operators", [False, True])
+def test_a_wrong_password_is_final_at_startup(pool, cluster, is_operators):
+    password = cluster.logins["operator"].partition(":")[2] if is_operators else "wrong"
+    worker = pool.start("one", stderr=subprocess.PIPE, QUORATE_USER=f"quorate-worker:{password}")
     assert "`quorate secret password worker`" in worker.communicate(timeout=WAIT_SECONDS)[1]
     assert worker.returncode == 1
 
 
 def test_a_seed_of_another_cluster_is_skipped(built, pool, cluster, tmp_path):
-    with Cluster(built("quorate"), tmp_path, names="a", closed=True) as other:
+    with Cluster(built("quorate"), tmp_path, names="ab", closed=True) as other:
         other.wait_until_whole()
         pool.put("a")
         seeds = f"{other.seeds},{cluster.addresses['a']}"

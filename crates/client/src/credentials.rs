@@ -99,13 +99,13 @@ impl Credentials {
     #[doc(hidden)]
     #[must_use]
     pub fn network(self, inner: Arc<dyn Network>, usage: PasswordUse) -> Arc<dyn Network> {
-        let credentials = Mutex::new(self);
+        let (user, credentials) = (self.name.clone(), Mutex::new(self));
         let password = move || {
             let mut credentials = credentials.lock().unwrap_or_else(PoisonError::into_inner);
             credentials.reload();
             credentials.password.clone()
         };
-        password_network(inner, password, usage)
+        password_network(inner, &user, password, usage)
     }
 
     pub(crate) fn request(&self) -> AuthenticateRequest {

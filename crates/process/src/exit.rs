@@ -86,7 +86,9 @@ fn denial_with_flags(message: &str) -> String {
     } else if remedy.contains("quorate secret password") {
         format!(
             "{cause}, because the secret is wrong or outdated; give the replicas' secret with --secret-file or \
-             QUORATE_SECRET_FILE, or its `quorate secret login` with --user or QUORATE_USER, which take precedence"
+             QUORATE_SECRET_FILE, or its `quorate secret login` with --user or QUORATE_USER, which take precedence. \
+             For --password-file, use `quorate secret password worker` or `operator`. If the replicas have \
+             certificates of their own, give their CA with --tls-ca"
         )
     } else {
         format!("{message}; check --user or QUORATE_USER, or --secret-file")

@@ -26,20 +26,20 @@ pub(crate) const LOGIN_DOMAIN: &str = ".login.quorate.invalid";
 
 /// The error of a dial whose server has not proved that it knows the password.
 pub const UNKNOWN_PASSWORD: &str = "does not know the password of this login";
-const NO_TLS: &str = "does not answer with TLS; for a replica of 0.10.0 or without a secret, and for an HTTP/2 load \
-    balancer, write http:// before the seeds";
+const NO_TLS: &str = "does not answer with TLS; it may be down or overloaded. Only for a replica of 0.10.0 or without \
+    a secret, and for an HTTP/2 load balancer, write http:// before the seeds, which sends the password in the clear";
 
-/// What derives from one password.
+/// What derives from the password of one login. Under another name, the same password gives other values.
 pub(crate) struct PasswordCa {
     pub(crate) host: String,
     pub(crate) authority: Authority,
 }
 
 impl PasswordCa {
-    pub(crate) fn new(password: &str) -> Result<Self, rcgen::Error> {
+    pub(crate) fn new(user: &str, password: &str) -> Result<Self, rcgen::Error> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, password.trim().as_bytes());
         let derive = |label: &str| -> [u8; 32] {
-            let mac = hmac::sign(&key, label.as_bytes());
+            let mac = hmac::sign(&key, format!("{label} {user}").as_bytes());
             mac.as_ref().try_into().expect("SHA-256 has 32 bytes")
         };
         let id = base16ct::lower::encode_string(&derive("quorate login name")[..8]);
@@ -64,11 +64,13 @@ pub enum PasswordUse {
 /// Each dial asks for the `password` again, so no new connection trusts a former one.
 pub fn password_network(
     inner: Arc<dyn Network>,
+    user: &str,
     password: impl Fn() -> String + Send + Sync + 'static,
     usage: PasswordUse,
 ) -> Arc<dyn Network> {
     Arc::new(PasswordNetwork {
         inner,
+        user: user.to_owned(),
         password: Box::new(password),
         usage,
         latest: Mutex::default(),
@@ -77,6 +79,7 @@ pub fn password_network(
 
 struct PasswordNetwork {
     inner: Arc<dyn Network>,
+    user: String,
     password: Box<dyn Fn() -> String + Send + Sync>,
     usage: PasswordUse,
     /// The last password and its network.
@@ -96,7 +99,7 @@ impl PasswordNetwork {
     }
 
     fn derive(&self, password: &str) -> Result<TlsNetwork, TlsError> {
-        let PasswordCa { host, authority } = PasswordCa::new(password).map_err(cannot_derive)?;
+        let PasswordCa { host, authority } = PasswordCa::new(&self.user, password).map_err(cannot_derive)?;
         let ca = derived_file(FileKind::Ca, authority.pem());
         let key = derived_file(FileKind::Key, authority.key().serialize_pem());
         let identity = load_identity_at(&ca, &key, None)?;

@@ -116,7 +116,8 @@ impl Offers {
         for secret in secrets.iter() {
             for login in BuiltInLogin::ALL {
                 let (user, password) = (login.name(), secret.password(login.name()));
-                let PasswordCa { host, authority } = PasswordCa::new(&password).map_err(cannot_derive)?;
+                let PasswordCa { host, authority } =
+                    PasswordCa::new(user, &password).map_err(cannot_derive)?;
                 let clients = optional_client_verifier(&derived_file(FileKind::Ca, authority.pem()))?;
                 let side = key.side(&authority, vec![host.clone()], Some(clients));
                 let offer = Offer {

@@ -20,8 +20,8 @@ from .config import Login
 
 UNKNOWN_PASSWORD = "does not know the password of this login"
 _NO_TLS = (
-    "does not answer with TLS; for a replica of 0.10.0 or without a secret, and for an HTTP/2 load balancer, "
-    "write http:// before the seeds"
+    "does not answer with TLS; it may be down or overloaded. Only for a replica of 0.10.0 or without a secret, and for "
+    "an HTTP/2 load balancer, write http:// before the seeds, which sends the password in the clear"
 )
 
 
@@ -44,7 +44,7 @@ class PasswordTls:
         # A file that is being replaced can be missing, empty or cut within a character.
         with contextlib.suppress(OSError, ValueError):
             self._password = self.login.current_password() or self._password
-        return derive_ca(self._password)
+        return derive_ca(self.login.user, self._password)
 
 
 def explain(failure: str) -> str:
@@ -55,11 +55,12 @@ def explain(failure: str) -> str:
 
 
 @functools.lru_cache(maxsize=4)
-def derive_ca(password: str) -> PasswordCa:
+def derive_ca(user: str, password: str) -> PasswordCa:
     derive = functools.partial(hmac.digest, password.strip().encode(), digest="sha256")
-    login_id = derive(b"quorate login name")[:8].hex()
+    login_id = derive(f"quorate login name {user}".encode())[:8].hex()
     # Without its highest bit, the scalar is below the order of the curve.
-    key = ec.derive_private_key(int.from_bytes(derive(b"quorate login key")) % 2**255, ec.SECP256R1())
+    scalar = int.from_bytes(derive(f"quorate login key {user}".encode())) % 2**255
+    key = ec.derive_private_key(scalar, ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, f"login_{login_id}")])
     builder = x509.CertificateBuilder(
         issuer_name=name,

@@ -27,6 +27,7 @@ from .seed_vote import SeedVote
 from .waiting import sleep_patiently, until, wait_at_most
 
 log = logging.getLogger(__name__)
+NO_RESPONSE_YET = "no response yet"
 WARNING_SECONDS = 5
 
 
@@ -100,7 +101,7 @@ class Replica:
     # Set from the first report until the connection ends.
     connection: Connection | None = None
     node_id: int = 0
-    state: str = "no response yet"
+    state: str = NO_RESPONSE_YET
     redialer: Redialer = field(init=False)
 
 
@@ -156,14 +157,14 @@ class Topology:
         return isinstance(self._tls, PasswordTls)
 
     def denial(self) -> grpc.aio.AioRpcError | None:
-        """The error of all calls while no replica responds, and most seeds do not know the password.
+        """The error of all calls while every seed has failed, and most do not know the password.
 
         A channel that has logged in before waits for its file to get the right password instead.
         """
         if not isinstance(self._tls, PasswordTls) or (self._tls.login.password_file and self._cluster_id):
             return None
-        refusals = [self._replicas[seed].state == UNKNOWN_PASSWORD for seed in set(self._seeds)]
-        if self.connections() or sum(refusals) <= len(refusals) // 2:
+        states = [self._replicas[seed].state for seed in set(self._seeds)]
+        if self.connections() or NO_RESPONSE_YET in states or states.count(UNKNOWN_PASSWORD) <= len(states) // 2:
             return None
         hint = "If the replicas have certificates of their own, give the client their CA"
         return rpc_error(grpc.StatusCode.UNAUTHENTICATED, "not-executed", f"{self._tls.login._rejection()}. {hint}")

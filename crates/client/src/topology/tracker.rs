@@ -269,10 +269,11 @@ impl LeaderTracker {
         addresses
     }
 
-    /// Whether no replica responds, and most seeds do not know the password. A single seed may belong to another cluster.
+    /// Whether every seed has failed, and most do not know the password. Until then, one of them may be the right cluster.
     pub(super) fn is_password_unknown(&self) -> bool {
-        let errors = (self.seeds.iter()).filter_map(|seed| self.states.get(seed)?.last_error.as_ref());
-        errors.filter(|why| why.contains(UNKNOWN_PASSWORD)).count() > self.seeds.len() / 2
+        let errors = || (self.seeds.iter()).filter_map(|seed| self.states.get(seed)?.last_error.as_ref());
+        errors().count() == self.seeds.len()
+            && errors().filter(|why| why.contains(UNKNOWN_PASSWORD)).count() > self.seeds.len() / 2
             && self.states.values().all(|state| state.responder.is_none())
     }
 

@@ -18,7 +18,7 @@ fn secrets(text: &str) -> Secrets {
 
 fn with_password(secret: &str, user: &str, usage: PasswordUse) -> Arc<dyn Network> {
     let password = secrets(secret).first().password(user);
-    password_network(Arc::new(Tcp), move || password.clone(), usage)
+    password_network(Arc::new(Tcp), user, move || password.clone(), usage)
 }
 
 fn with_ca(pem: &str) -> Arc<dyn Network> {
@@ -80,9 +80,9 @@ impl Port {
 #[test]
 fn derivations_never_change() {
     let hex = |authority: &Authority| base16ct::lower::encode_string(&authority.key().public_key_raw()[..9]);
-    let login = PasswordCa::new(" password\n").unwrap();
-    assert_eq!(login.host, "53b06c100e8d3fc8.login.quorate.invalid");
-    assert_eq!(hex(&login.authority), "04685d9b4fde79131d");
+    let login = PasswordCa::new(WORKER, " password\n").unwrap();
+    assert_eq!(login.host, "b7355ccc203054db.login.quorate.invalid");
+    assert_eq!(hex(&login.authority), "049c70843f7d697255");
     let clients = clients_authority(secrets(OLD).first()).unwrap();
     assert_eq!(common_name(clients.der()).unwrap(), "Quorate secret c88c442f");
     assert_eq!(hex(&clients), "04468400945bb054b2");
@@ -107,7 +107,12 @@ async fn a_password_logs_in_as_its_own_user_unless_it_only_checks() {
 async fn a_client_leaves_a_server_that_does_not_know_its_current_password() {
     let password = Arc::new(Mutex::new(secrets(OLD).first().password(WORKER)));
     let current = Arc::clone(&password);
-    let network = password_network(Arc::new(Tcp), move || current.lock().clone(), PasswordUse::LogIn);
+    let network = password_network(
+        Arc::new(Tcp),
+        WORKER,
+        move || current.lock().clone(),
+        PasswordUse::LogIn,
+    );
     let mut leaked = Port::new(OLD).await;
     assert_eq!(leaked.login_of(&*network).await, Ok(Some(WORKER)));
     *password.lock() = secrets(NEW).first().password(WORKER);
@@ -116,7 +121,7 @@ async fn a_client_leaves_a_server_that_does_not_know_its_current_password() {
 
 #[tokio::test]
 async fn the_workers_certificate_is_refused_at_the_operators_host() {
-    let ca_of = |user| PasswordCa::new(&secrets(OLD).first().password(user)).unwrap();
+    let ca_of = |user| PasswordCa::new(user, &secrets(OLD).first().password(user)).unwrap();
     let (worker, operator) = (ca_of(WORKER), ca_of("quorate-operator"));
     let hello = Hello {
         host: Some(operator.host),
@@ -151,7 +156,7 @@ async fn the_printed_ca_verifies_any_name_and_the_listed_addresses() {
         assert!(handshake.has_ended() && handshake.login().is_none(), "{name}");
     }
     assert!(port.connect(&*network, "192.0.2.2:1").await.is_err());
-    let of_worker = PasswordCa::new(&secrets(NEW).first().password(WORKER)).unwrap();
+    let of_worker = PasswordCa::new(WORKER, &secrets(NEW).first().password(WORKER)).unwrap();
     for other in [client_port_cas(&secrets(OLD)).unwrap(), of_worker.authority.pem()] {
         assert!(port.connect(&*with_ca(&other), "a:1").await.is_err());
     }
