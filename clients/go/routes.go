@@ -38,7 +38,7 @@ type Routes struct {
 
 	mu sync.RWMutex
 	// An item without a ready owner has the token 0. The map is nil until the first snapshot is complete.
-	items     map[string]Owner
+	items map[string]Owner
 	// The keys of items in order. Nil until a prefix is first used, so that other routers do not pay for it.
 	keys      []string
 	sortOnce  sync.Once
@@ -78,11 +78,11 @@ func (r *Routes) Call(ctx context.Context, key string, attempt func(context.Cont
 }
 
 // CallIdempotent is like [Routes.Call], for a request that is safe to execute twice. It repeats the attempt after an error
-// with retry set, and after any error of an attempt that it has cancelled.
+// with retry set or with [ErrNotExecuted], and after any error of an attempt that it has cancelled.
 func (r *Routes) CallIdempotent(ctx context.Context, key string, attempt func(context.Context, Owner) (retry bool, err error)) error {
 	return r.repeat(ctx, key, func(ctx context.Context, owner Owner) (bool, error) {
 		retry, err := attempt(ctx, owner)
-		return retry || ctx.Err() != nil, err
+		return retry || errors.Is(err, ErrNotExecuted) || ctx.Err() != nil, err
 	})
 }
 

@@ -40,7 +40,8 @@ func (r *Routes) CallAny(ctx context.Context, prefix string, attempt func(contex
 }
 
 // CallAnyIdempotent is like [Routes.CallAny], for a request that is safe to execute twice. It takes another owner after an
-// error with retry set. It cancels and repeats an attempt whose owner is no longer ready, if another one is.
+// error with retry set or with [ErrNotExecuted]. It cancels and repeats an attempt whose owner is no longer ready, if
+// another one is.
 func (r *Routes) CallAnyIdempotent(ctx context.Context, prefix string, attempt func(context.Context, Owner) (retry bool, err error)) error {
 	isObsolete := func(owner Owner) bool {
 		return r.items[owner.Key] != owner && len(slices.Collect(r.readyUnder(prefix))) > 0
@@ -48,7 +49,7 @@ func (r *Routes) CallAnyIdempotent(ctx context.Context, prefix string, attempt f
 	return r.repeatAny(ctx, prefix, func(owner Owner) (bool, error) {
 		return r.try(ctx, owner, isObsolete, func(ctx context.Context, owner Owner) (bool, error) {
 			retry, err := attempt(ctx, owner)
-			return retry || ctx.Err() != nil, err
+			return retry || errors.Is(err, ErrNotExecuted) || ctx.Err() != nil, err
 		})
 	})
 }

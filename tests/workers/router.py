@@ -16,6 +16,8 @@ async def try_replicas(routes, prefix):
             raise NotExecuted
 
     await routes.call_any(prefix, attempt)
+    tried.clear()
+    await routes.call_any_idempotent(prefix, attempt, retry_on=OSError)
     return sorted(tried)
 
 

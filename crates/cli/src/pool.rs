@@ -49,7 +49,7 @@ enum Command {
     /// List a pool's workers
     #[command(after_help = "Example: quorate pool workers shards")]
     Workers(PoolName),
-    /// Move all items away from a worker
+    /// Move all items away from a worker; an item with a target stays until it gets a new one
     #[command(after_help = "Example: quorate pool drain shards worker-1 --wait")]
     Drain(pool_drain::Arguments),
     /// Let a drained worker take items again

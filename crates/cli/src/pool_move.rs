@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     #[arg(group = "target")]
     worker: Option<String>,
     /// Stop the item, and show this as the reason why it waits
-    #[arg(long, group = "target", value_name = "REASON")]
+    #[arg(long, group = "target", value_name = "REASON", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     stop: Option<String>,
     /// Let the cluster choose the worker again
     #[arg(long, group = "target")]

@@ -35,11 +35,16 @@ func route(pool *quorate.Pool) {
 func tryReplicas(routes *quorate.Routes, prefix string) (tried []string) {
 	owners, err := routes.NextOwners(context.Background(), prefix, nil)
 	check(err)
-	check(routes.CallAny(context.Background(), prefix, func(_ context.Context, owner quorate.Owner) error {
+	attempt := func(_ context.Context, owner quorate.Owner) error {
 		if tried = append(tried, owner.Key); len(tried) < len(owners) {
 			return quorate.ErrNotExecuted
 		}
 		return nil
+	}
+	check(routes.CallAny(context.Background(), prefix, attempt))
+	tried = nil
+	check(routes.CallAnyIdempotent(context.Background(), prefix, func(ctx context.Context, owner quorate.Owner) (bool, error) {
+		return false, attempt(ctx, owner)
 	}))
 	slices.Sort(tried)
 	return tried

@@ -1,6 +1,7 @@
 """Changes and lists the items of a pool."""
 
 import asyncio
+import builtins
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Iterator
 
@@ -149,11 +150,11 @@ class Pool:
         page = await self._page(key, Page(rows=1))
         return next((item for item in page.items if item.key == key), None)
 
-    async def list_with_deleted(self, prefix: str = "") -> list[PoolItem]:
+    async def list_with_deleted(self, prefix: str = "") -> builtins.list[PoolItem]:
         """Like `list`, and adds the deleted items whose handlers have not ended."""
         return await self._list(prefix, with_deleted=True)
 
-    async def _list(self, prefix: str, with_deleted: bool) -> list[PoolItem]:
+    async def _list(self, prefix: str, with_deleted: bool) -> builtins.list[PoolItem]:
         page = await self._page(prefix, Page(), with_deleted)
         items = [*page.items]
         while page.next_token:
@@ -161,7 +162,7 @@ class Pool:
             items += page.items
         return items
 
-    async def list(self, prefix: str = "") -> list[PoolItem]:
+    async def list(self, prefix: str = "") -> builtins.list[PoolItem]:
         """Returns the items whose keys start with `prefix`, by key. It reads pages, so the result is no snapshot."""
         return await self._list(prefix, with_deleted=False)
 

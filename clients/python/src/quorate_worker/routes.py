@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 from .errors import Rejected
 from .route_table import Owner, RouteTable
@@ -23,6 +23,13 @@ class NotExecuted(Exception):
 
 class OwnerChanged(Exception):
     """The item moved or was deleted before its owner responded. The request may have been executed."""
+
+
+type Errors = type[Exception] | tuple[type[Exception], ...]
+
+
+def _with_not_executed(errors: Errors) -> Errors:
+    return (NotExecuted, *errors) if isinstance(errors, tuple) else (NotExecuted, errors)
 
 
 class Routes:
@@ -50,14 +57,14 @@ class Routes:
         key: str,
         attempt: Callable[[Owner], Awaitable[Result]],
         *,
-        retry_on: type[Exception] | tuple[type[Exception], ...],
+        retry_on: Errors,
     ) -> Result:
         """Like `call`, for a request that is safe to execute twice.
 
-        It repeats an attempt that raises one of `retry_on`, or that it has cancelled.
+        It repeats an attempt that raises `NotExecuted` or one of `retry_on`, or that it has cancelled.
         """
         while True:
-            if finished := await self._repeat(key, attempt, retry_on):
+            if finished := await self._repeat(key, attempt, _with_not_executed(retry_on)):
                 return finished.result()
 
     async def call_any[Result](self, prefix: str, attempt: Callable[[Owner], Awaitable[Result]]) -> Result:
@@ -73,12 +80,12 @@ class Routes:
         prefix: str,
         attempt: Callable[[Owner], Awaitable[Result]],
         *,
-        retry_on: type[Exception] | tuple[type[Exception], ...],
+        retry_on: Errors,
     ) -> Result:
         """Like `call_any`, for a request that is safe to execute twice.
 
-        It takes another owner after an attempt that raises one of `retry_on`. It cancels and repeats an attempt whose
-        owner is no longer ready, if another one is.
+        It takes another owner after an attempt that raises `NotExecuted` or one of `retry_on`. It cancels and repeats
+        an attempt whose owner is no longer ready, if another one is.
         """
 
         async def attempt_while_ready(owner: Owner) -> asyncio.Future[Result] | None:
@@ -90,16 +97,17 @@ class Routes:
             return finished
 
         while True:
-            if finished := await self._repeat_any(prefix, attempt_while_ready, retry_on):
+            if finished := await self._repeat_any(prefix, attempt_while_ready, _with_not_executed(retry_on)):
                 return finished.result()
 
     def owners(self, prefix: str) -> list[Owner]:
         """The ready owners of the items whose keys start with `prefix`, by key, without waiting."""
         return self._table.ready_under(prefix)
 
-    async def next_owners(self, prefix: str, known: list[Owner]) -> list[Owner]:
+    async def next_owners(self, prefix: str, known: Iterable[Owner]) -> list[Owner]:
         """Waits until `owners` differs from `known`, and returns it."""
-        await self._table.wait(lambda: self.owners(prefix) != known)
+        owners = set(known)
+        await self._table.wait(lambda: set(self.owners(prefix)) != owners)
         return self.owners(prefix)
 
     def get(self, key: str) -> Owner | None:
@@ -131,7 +139,7 @@ class Routes:
         self,
         key: str,
         attempt: Callable[[Owner], Awaitable[Result]],
-        retry_on: type[Exception] | tuple[type[Exception], ...],
+        retry_on: Errors,
     ) -> asyncio.Future[Result] | None:
         """Returns the successful attempt, or None if one was cancelled because its owner is obsolete."""
         owner = await self.owner(key)
@@ -152,7 +160,7 @@ class Routes:
         self,
         prefix: str,
         attempt: Callable[[Owner], Awaitable[Result]],
-        retry_on: type[Exception] | tuple[type[Exception], ...],
+        retry_on: Errors,
     ) -> Result:
         failed: set[Owner] = set()
         owner = await self._choose(prefix, failed)
