@@ -22,7 +22,7 @@ def cluster(built, tmp_path_factory):
 
 def has_plaintext_worker(built, cluster):
     command = [built("quorate"), "clients", "--output=json", "--seeds", cluster.seeds, "--user", cluster.logins["operator"]]
-    rows = json.loads(subprocess.check_output(command, env=ENVIRONMENT))
+    rows = map(json.loads, subprocess.check_output(command, env=ENVIRONMENT).splitlines())
     return any(row["plaintext"] for row in rows if row["user"] == "quorate-worker")
 
 
@@ -42,7 +42,7 @@ def test_a_wrong_password_is_final_at_startup(pool, cluster, is_operators):
 
 
 def test_a_seed_of_another_cluster_is_skipped(built, pool, cluster, tmp_path):
-    with Cluster(built("quorate"), tmp_path, names="ab", closed=True) as other:
+    with Cluster(built("quorate"), tmp_path, closed=True) as other:
         other.wait_until_whole()
         pool.put("a")
         seeds = f"{other.seeds},{cluster.addresses['a']}"
@@ -87,7 +87,7 @@ def test_the_members_urls_keep_a_client_on_tls(cluster, ca, scheme):
 
 @pytest.mark.parametrize("flag", ["--tls-ca", "--password-file"])
 def test_the_proxy_uses_tls_and_lends_no_login(built, cluster, ca, tmp_path, flag):
-    (tmp_path / "password").write_text(cluster.logins["operator"].split(":")[1])
+    (tmp_path / "password").write_text(cluster.logins["worker"].split(":")[1])
     file, address = ca if flag == "--tls-ca" else tmp_path / "password", f"{HOST}:{launcher.free_port()}"
     cluster.spawn(f"proxy{flag}", [built("quorate"), "proxy", "--seeds", cluster.seeds, "--listen", address, flag, file])
     assert launcher.wait_for("the proxy", lambda: list_members(f"http://{address}", cluster), OSError)

@@ -9,6 +9,7 @@ use super::error::StoreError;
 use super::handle::KeyStore;
 use super::pool_feed::{Interest, Subscription};
 use super::pool_workers::WorkerInfo;
+use crate::yielding::yield_before_error;
 
 /// A change of the item with one key: of its content, its state, its target or its owner.
 #[derive(Debug, Clone, PartialEq)]
@@ -97,13 +98,17 @@ impl PoolWatch {
             if !(changes.items.is_empty() && changes.workers.is_empty()) {
                 return Ok(changes);
             }
-            self.subscription.changed().await?;
+            yield_before_error(Box::pin(self.subscription.changed())).await?;
         }
     }
 
     /// Like [`Self::next`], but does not wait for a change. On the leader, the view then has every transaction that
     /// has returned. Cancel-safe.
     pub async fn refresh(&mut self) -> Result<PoolChanges, StoreError> {
+        yield_before_error(Box::pin(self.update())).await
+    }
+
+    async fn update(&mut self) -> Result<PoolChanges, StoreError> {
         if !self.is_current {
             // A replica that lags could take items that it has yet to hear of for stopped.
             match self.prefix {

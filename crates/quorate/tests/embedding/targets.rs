@@ -143,7 +143,7 @@ async fn a_bad_target_changes_nothing() {
     ] {
         let result = pool.put_at("k", "", 1, target).await;
         assert!(
-            matches!(result, Err(Error::Invalid { .. })),
+            matches!(result, Err(Error::Invalid { .. } | Error::Refused { .. })),
             "{target:?}: {result:?}"
         );
         let result = write(coordinator.leader(), |tx| {

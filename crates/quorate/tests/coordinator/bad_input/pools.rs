@@ -38,6 +38,7 @@ pub(super) fn cases() -> Vec<Case> {
             => InvalidArgument, "INVALID_PARAMETER", "payload is longer than 65536 bytes";
         "a large weight" PatchPoolItemRequest { pool: string("p"), key: string("k"), weight: Some(u64::MAX) }
             => InvalidArgument, "INVALID_PARAMETER", "weight must be from 0 to 1000000";
+        "no key" SetPoolItemTargetRequest { pool: string("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
         "no key" DeletePoolItemRequest { pool: string("p") } => InvalidArgument, "INVALID_PARAMETER", "key is empty";
         "a long prefix" ListPoolItemsRequest { prefix: long() } => InvalidArgument, "prefix", TOO_LONG;
         "a long pool" ListPoolWorkersRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
