@@ -87,8 +87,8 @@ fn retarget(txn: &Txn<'_>, state: &mut WorkState, target: Option<ItemTarget>) {
     (state.in_transit, state.previous) = (false, None);
     if let Some(holder) = state.holder {
         state.is_off_target = !is_target(holder);
-        // No move can start from a holder without a session.
-        state.is_stopping |= name.is_empty() || worker::session(txn, holder).is_none();
+        // A holder without a session gets no order to stop, which would keep its crash from being counted.
+        state.is_stopping |= name.is_empty() && worker::session(txn, holder).is_some();
     }
 
     // The errors of another worker must not delay this one. Crashes stay counted, or a poison item would be new each time.

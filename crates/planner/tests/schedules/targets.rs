@@ -2,9 +2,10 @@
 //!
 //! `Real` asserts that no item starts off its target, and `World` that none has two owners.
 
-use quorate_coordinator::{PoolChange, WorkCommand, audit_rows};
+use quorate_coordinator::{POOL_WORKER_KIND, PoolChange, WorkCommand, audit_rows};
 use quorate_state::feature::FEATURE_LEVEL_MAX;
 
+use crate::control::Control;
 use crate::real::Real;
 use crate::schedule::{Event, KINDS, Random, Schedule, Setup};
 use crate::standbys::{run_without_reload, slow, start};
@@ -99,4 +100,25 @@ fn a_restarted_worker_does_not_inherit_an_item_that_has_another_target() {
     world.run(1_000);
     world.apply(Event::Kill(0));
     assert!(!world.within(60_000, |world| world.is_served(0)));
+}
+
+#[test]
+fn a_crash_is_counted_although_the_program_sets_a_new_target_first() {
+    for target in ["w1", ""] {
+        let mut world = World::new(
+            Real::new(FEATURE_LEVEL_MAX),
+            Setup {
+                is_strict: false,
+                ..slow(2, 1)
+            },
+        );
+        let (pool, work) = (world.control.pool(), world.control.items[0]);
+        let owner = pool.session_of(POOL_WORKER_KIND, "w0").unwrap();
+        assert_eq!(world.owner(0), Some(0));
+        world.control.expire(owner.id.0);
+        world.control.set_target(0, Some(target));
+        world.step();
+        let item = world.control.pool().work_state(work).unwrap();
+        assert_eq!(item.crash_count(), 1, "{target:?}");
+    }
 }
