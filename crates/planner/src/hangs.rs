@@ -127,7 +127,7 @@ fn check(
 }
 
 /// Finds the loads of a pool's worker that have been silent for the plain deadline, while a later load is stuck too.
-/// They may hold all of the worker's loaders, so more patience would keep a good item waiting for minutes.
+/// They may hold all of the worker's loaders, so a longer timeout would keep a good item waiting for minutes.
 fn loads_in_the_way(
     context: &Context<'_>,
     state: &PlannerState,

@@ -3,7 +3,7 @@
 //! The host that a client asks for decides which certificate it gets:
 //! - For the host of a built-in login, the login's own CA signs; see [`crate::password_tls`].
 //! - For any other host, the clients' CA of the first secret signs a certificate with that name. No password leads to
-//!   this CA, so a worker cannot pose as the cluster to those who trust it.
+//!   this CA, so a worker cannot impersonate the cluster to those who trust it.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

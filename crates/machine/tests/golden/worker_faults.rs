@@ -1,5 +1,5 @@
-//! The part of a golden log in which workers fail, hang and crash, and an index is built and dropped. Random
-//! commands rarely get this far.
+//! The part of a golden log in which workers fail, hang and crash, an index is built and dropped, and the items of
+//! pools move. Random commands rarely get this far.
 
 use std::collections::BTreeMap;
 
