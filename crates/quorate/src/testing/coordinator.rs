@@ -5,12 +5,13 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use quorate_client::{Client, LeaderChannel};
-use quorate_host::{BoxFuture, Network};
+use quorate_host::{BoxFuture, Clock, Network};
 use quorate_replica::{AutoCompaction, MemberConfig};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore};
 use quorate_types::MemberName;
 use tokio::time::timeout;
 
+use super::clock::RuntimeClock;
 use super::pipes::PipeNetwork;
 use crate::command::caller::Handle;
 use crate::coordinator::{Builder, Coordinator};
@@ -49,6 +50,7 @@ pub struct TestCoordinator {
 /// What outlasts a restart.
 struct Surroundings {
     disk: MemoryDisk,
+    clock: Arc<dyn Clock>,
     network: Arc<dyn Network>,
     client: Client,
 }
@@ -59,14 +61,17 @@ impl TestCoordinator {
     /// `configure` is the function that [`Program::main`](crate::Program::main) gets. Its settings apply, except those
     /// of members, addresses, TLS, storage and threads.
     pub async fn start(configure: impl FnOnce(Builder) -> Builder) -> io::Result<Self> {
-        Surroundings::new()?.start(configure(defaults())).await
+        let surroundings = Surroundings::new()?;
+        let builder = configure(surroundings.defaults());
+        surroundings.start(builder).await
     }
 
     /// Stops the replica, and starts one with `configure` on its data. A new term begins, views are rebuilt, and leader
     /// tasks start again. Clients and channels reconnect.
     pub async fn restart(self, configure: impl FnOnce(Builder) -> Builder) -> io::Result<Self> {
         self.coordinator.shutdown().await;
-        self.surroundings.start(configure(defaults())).await
+        let builder = configure(self.surroundings.defaults());
+        self.surroundings.start(builder).await
     }
 
     /// A channel with request ids, for a generated client: `SchedulerClient::new(coordinator.channel())`.
@@ -100,22 +105,23 @@ impl TestCoordinator {
     }
 }
 
-fn defaults() -> Builder {
-    let mut builder = Coordinator::builder();
-    // A paused clock would run on while a view's thread works.
-    builder.0.views_have_threads = false;
-    builder.auto_compaction(Some(AutoCompaction::Periodic { retention: RETENTION }))
-}
-
 impl Surroundings {
     fn new() -> io::Result<Self> {
         let network: Arc<dyn Network> = Arc::new(PipeNetwork::default());
         let client = Client::builder([CLIENT_ADDRESS]).network(Arc::clone(&network));
         Ok(Self {
             disk: MemoryDisk::new(),
+            clock: Arc::new(RuntimeClock::new()),
             client: client.connect().map_err(io::Error::other)?,
             network,
         })
+    }
+
+    fn defaults(&self) -> Builder {
+        let mut builder = Coordinator::builder().clock(Arc::clone(&self.clock));
+        // A paused clock would run on while a view's thread works.
+        builder.0.views_have_threads = false;
+        builder.auto_compaction(Some(AutoCompaction::Periodic { retention: RETENTION }))
     }
 
     fn start(self, builder: Builder) -> BoxFuture<'static, io::Result<TestCoordinator>> {

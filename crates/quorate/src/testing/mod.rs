@@ -1,4 +1,5 @@
 //! A replica in memory, for the unit tests of a program.
 
+mod clock;
 pub(crate) mod coordinator;
 pub(crate) mod pipes;

@@ -8,9 +8,9 @@ use futures_util::FutureExt;
 use quorate::{ItemSpec, PoolItem, PoolWatch, StoreError, Target, TestCoordinator};
 use quorate_client::v1::pool_item::State;
 use quorate_client::{AttemptError, Error, Outcome, PoolWorker, Worker};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::cluster::{soon, write};
+use crate::cluster::{LONG, soon, write};
 
 async fn start() -> TestCoordinator {
     TestCoordinator::start(|builder| builder).await.unwrap()
@@ -33,7 +33,12 @@ async fn join(coordinator: &TestCoordinator, name: &str) -> PoolWorker {
 
 async fn until(pool: &mut PoolWatch, key: &str, holds: impl Fn(&PoolItem) -> bool) -> PoolItem {
     while !pool.items().get(key).is_some_and(&holds) {
-        soon(pool.next()).await.unwrap();
+        let changes = timeout(LONG, pool.next()).await;
+        assert!(
+            matches!(changes, Ok(Ok(_))),
+            "{changes:?} at {:?}",
+            pool.items().get(key)
+        );
     }
     pool.items()[key].clone()
 }
