@@ -88,6 +88,8 @@ pub struct Settings {
     pub session_grace: Duration,
     /// How much history of etcd keys is kept; `None` keeps all.
     pub compaction: Option<AutoCompaction>,
+    /// Whether a flag, a variable or the file has chosen the compaction.
+    pub has_chosen_compaction: bool,
     /// The memory quota of etcd keys; `None` derives it from the available memory.
     pub kv_quota_bytes: Option<u64>,
     /// The most operations in an etcd transaction.
@@ -280,6 +282,8 @@ impl Settings {
             leader_priority_names,
             memory_holder: values.optional("memory-holder", boolean)?,
             session_grace: millis("session-grace-ms")?,
+            has_chosen_compaction: values.has("auto-compaction-retention")
+                || values.has("auto-compaction-mode"),
             compaction: values.parse("auto-compaction-retention", |text| {
                 compaction::parse(text, mode == "revision")
             })?,

@@ -64,6 +64,7 @@ impl Builder {
             .audit_writes(settings.audit_writes)
             .leases(settings.leases)
             .drain_timeout(settings.drain_timeout);
+        builder.0.has_chosen_compaction = settings.has_chosen_compaction;
         builder
             .0
             .leader_priority_names

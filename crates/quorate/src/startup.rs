@@ -62,6 +62,7 @@ pub(crate) struct StartOptions {
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) session_grace: Duration,
     pub(crate) compaction: Option<AutoCompaction>,
+    pub(crate) has_chosen_compaction: bool,
     pub(crate) etcd: quorate_etcd::Settings,
     pub(crate) json_gateway: bool,
     pub(crate) requirements: Requirements,
@@ -118,6 +119,7 @@ impl Default for StartOptions {
             snapshot: SnapshotEvery::default(),
             session_grace: SESSION_GRACE_DEFAULT,
             compaction: None,
+            has_chosen_compaction: false,
             etcd: quorate_etcd::Settings::default(),
             json_gateway: true,
             requirements: Requirements::default(),
@@ -260,12 +262,6 @@ impl StartOptions {
             ));
         }
         tls.save_generated()?;
-        if self.compaction.is_none() && self.application.uses_tables() {
-            tracing::warn!(
-                "no retention is set, so the history of the program's tables will fill the quota; call \
-                 Builder::auto_compaction, or set auto_compaction_retention"
-            );
-        }
         warn_of_unknown_priority_names(&self.leader_priority_names, &config);
         let stats_store = Arc::clone(&store);
         let is_login_required = is_closed || self.requirements.needs_login();
@@ -407,9 +403,18 @@ impl StartOptions {
         })
     }
 
+    /// No etcd client compacts for a program that uses tables, so their history would fill the quota.
+    fn compaction(&self) -> Option<AutoCompaction> {
+        let needs_default = !self.has_chosen_compaction && self.application.uses_tables();
+        let retention = Duration::from_secs(60);
+        needs_default
+            .then_some(AutoCompaction::Periodic { retention })
+            .or(self.compaction)
+    }
+
     /// The settings that must be equal on all replicas. Replicas of different releases compare these names and values.
     fn shared_settings(&self) -> BTreeMap<String, String> {
-        let compaction = self.compaction.map(|compaction| match compaction {
+        let compaction = self.compaction().map(|compaction| match compaction {
             AutoCompaction::Periodic { retention } => format!("{} s", retention.as_secs_f64()),
             AutoCompaction::Revisions { keep } => format!("{keep} revisions"),
         });
@@ -448,7 +453,7 @@ impl StartOptions {
             shared_settings: self.shared_settings(),
             snapshot: self.snapshot,
             session_grace: self.session_grace,
-            compaction: self.compaction,
+            compaction: self.compaction(),
             orphan_grace: self.etcd.leases.checked()?.orphan_grace,
             kv_quota_bytes: self
                 .kv_quota_bytes
@@ -489,4 +494,32 @@ fn own_member_config(config: &ReplicaConfig) -> MemberConfig {
     own_config
         .expect("a checked list names the replica itself")
         .clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Builder, Coordinator};
+
+    #[test]
+    fn only_a_program_with_tables_compacts_by_default() {
+        let compacts = |builder: Builder| builder.0.compaction().is_some();
+        let with_task = |builder: Builder| builder.leader_task(|_| std::future::pending());
+        assert!(!compacts(Coordinator::builder()));
+        assert!(compacts(with_task(Coordinator::builder())));
+        assert!(!compacts(with_task(Coordinator::builder().auto_compaction(None))));
+
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("quorate.toml");
+        for (line, want) in [("", true), ("auto_compaction_retention = \"0\"", false)] {
+            std::fs::write(
+                &file,
+                format!("name = \"a\"\nreplicas = [\"a=localhost\"]\ndata_dir = \"data\"\n{line}"),
+            )
+            .unwrap();
+            assert_eq!(
+                compacts(with_task(Builder::from_config_file(&file).unwrap())),
+                want
+            );
+        }
+    }
 }

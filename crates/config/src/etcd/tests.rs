@@ -33,7 +33,9 @@ fn read_file(yaml: &str, line: &str) -> Result<Member, String> {
 }
 
 /// The whole configuration as text, without the warnings.
-fn config_text(member: Member) -> String {
+fn config_text(mut member: Member) -> String {
+    // Only a program with tables has another default.
+    member.settings.has_chosen_compaction = false;
     let warnings = Vec::new();
     format!("{:?}", Member { warnings, ..member })
 }
