@@ -54,8 +54,7 @@ pub(crate) fn deadline_ms(
         };
 
         // The items share the worker's bandwidth, so their sizes add up.
-        let weight_per_ms = if kind.is_task() { 1 } else { LOADED_WEIGHT_PER_MS };
-        size_ms = size_ms.saturating_add(item.weight / weight_per_ms);
+        size_ms = size_ms.saturating_add(ms_for_weight(kind, item.weight));
         let own_ms = match attempt.allowance(&split) {
             Allowance::Short => size_ms.saturating_add(attempt.base_ms / TRIAL_DIVISOR),
             Allowance::Times(factor) => size_ms.saturating_add(attempt.base_ms).saturating_mul(factor),
@@ -68,6 +67,11 @@ pub(crate) fn deadline_ms(
         longest_ms = longest_ms.max(Some(own_ms.max(recent_ms)));
     }
     longest_ms.unwrap_or(u64::MAX)
+}
+
+/// The time that an item's weight adds to the policy's deadline.
+pub(crate) fn ms_for_weight(kind: WorkKind, weight: u64) -> u64 {
+    weight / if kind.is_task() { 1 } else { LOADED_WEIGHT_PER_MS }
 }
 
 /// How much of the policy's deadline an assignment gets.

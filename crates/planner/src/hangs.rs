@@ -10,7 +10,7 @@ use quorate_coordinator::{
 use quorate_types::LogTime;
 
 use crate::context::Context;
-use crate::deadline::{CONCURRENT_ITEMS, TRIAL_DIVISOR, deadline_ms, stalled_ms};
+use crate::deadline::{CONCURRENT_ITEMS, TRIAL_DIVISOR, deadline_ms, ms_for_weight, stalled_ms};
 use crate::limits::{RESCAN_MS, SAMPLE_MAX};
 use crate::moves::move_away;
 use crate::progress::waited_ms;
@@ -151,7 +151,14 @@ fn loads_in_the_way(
     };
     let stuck = silent_for(deadline_ms / TRIAL_DIVISOR).map(position);
     let last_good = stuck.filter(|(_, may_be_good)| *may_be_good).max();
-    let ahead = silent_for(deadline_ms).filter(|run| Some(position(run)) < last_good);
+    let items = pending
+        .iter()
+        .filter_map(|run| context.image.work_state(run.work));
+    let with_weights_ms = items
+        .take(CONCURRENT_ITEMS)
+        .map(|item| ms_for_weight(POOL_KIND, item.weight))
+        .fold(deadline_ms, u64::saturating_add);
+    let ahead = silent_for(with_weights_ms).filter(|run| Some(position(run)) < last_good);
     ahead.map(|run| run.work).collect()
 }
 

@@ -228,6 +228,24 @@ fn items_that_crash_workers_while_loading_are_set_aside_and_no_others() {
 }
 
 #[test]
+fn an_item_that_crashes_while_it_loads_ends_at_most_ten_workers_in_375_seconds() {
+    for workers in [3, 10] {
+        for restart_ms in [1_000, 3_000, 10_000] {
+            let setup = Setup {
+                restart_ms,
+                ..setup(workers, 30)
+            };
+            let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup);
+            world.run(100_000);
+            world.apply(Event::Put(1, IN_LOAD));
+            world.run(375_000);
+            println!("{setup:?}: {} crashes", world.crashes);
+            assert!((1..=10).contains(&world.crashes));
+        }
+    }
+}
+
+#[test]
 fn a_copy_that_crashes_workers_is_counted_and_backs_off_while_its_owner_serves() {
     for (standbys, is_repaired) in [(0, false), (0, true), (1, false), (1, true)] {
         let mut world = start(setup(3 + standbys, 12), standbys);

@@ -387,6 +387,32 @@ fn slow_loads_that_report_progress_are_not_taken_away_for_the_items_behind_them(
     let mut world = with_full_loaders(Defect::Slow(100_000));
     world.apply(Event::Kill(0));
     world.run(90_000);
+    assert_eq!(most_timeouts(&world), Some(0));
+}
+
+#[test]
+fn heavy_loads_keep_the_time_for_their_weight_although_items_wait_behind_them() {
+    let setup = Setup {
+        loaders: 4,
+        is_strict: false,
+        reports_progress: false,
+        ..setup(5, 100)
+    };
+    let mut world = World::new(Real::new(FEATURE_LEVEL_MAX), setup);
+    world.run(100_000);
+    world.apply(Event::Put(30, Defect::Slow(60_000)));
+    for item in 100..130 {
+        // This weight adds 50 s to the deadline.
+        let (key, payload, weight) = (item.to_string(), Default::default(), 1_000_000);
+        world.control.change(PoolChange::Put { key, payload, weight });
+    }
+    world.run(5_000);
+    world.apply(Event::Kill(0));
+    world.run(50_000);
+    assert_eq!(most_timeouts(&world), Some(0));
+}
+
+fn most_timeouts(world: &World<Real>) -> Option<u32> {
     let pool = world.control.pool();
     let timeouts = |work: &_| {
         pool.work_state(*work)
@@ -394,5 +420,5 @@ fn slow_loads_that_report_progress_are_not_taken_away_for_the_items_behind_them(
             .retry
             .map_or(0, |retry| retry.timeouts)
     };
-    assert_eq!(world.control.items.iter().map(timeouts).max(), Some(0));
+    world.control.items.iter().map(timeouts).max()
 }
