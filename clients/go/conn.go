@@ -45,7 +45,7 @@ func NewConn(config Config) (*Conn, error) {
 		return newConn(config, credentials.NewTLS(config.TLS))
 	case config.isBuiltIn() && !asksForPlaintext(config.Seeds):
 		return newConn(config, newPasswordTLS(config))
-	case config.isBuiltIn():
+	case config.User != "" && asksForPlaintext(config.Seeds):
 		slog.Warn("a seed of Quorate has http://, so the password travels in the clear")
 	}
 	return newConn(config, insecure.NewCredentials())

@@ -105,7 +105,7 @@ impl ConnectionFlags {
         if seeds.is_empty() {
             seeds = seed_addresses(&self.seeds, self.tls()?.is_some() || is_built_in && !is_plaintext)?;
         }
-        if is_built_in && is_plaintext {
+        if credentials.is_some() && is_plaintext {
             static NOTE: Once = Once::new();
             NOTE.call_once(|| print_note("a seed has http://, so the password travels in the clear"));
             seeds = seeds.iter().map(|seed| format!("http://{seed}")).collect();

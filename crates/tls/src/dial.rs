@@ -174,7 +174,8 @@ pub(crate) fn explain_tls_error(error: io::Error) -> io::Error {
             "the other side does not speak TLS; turn TLS on there, or off here".to_owned()
         }
         Some(InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "the other side's certificate is not accepted: UnknownIssuer (the CA given here has not signed it)"
+            "the other side's certificate is not accepted: UnknownIssuer (the CA given here has not signed it; for a \
+             cluster without certificates of its own, `quorate secret ca` prints the current one)"
                 .to_owned()
         }
         Some(InvalidCertificate(CertificateError::ApplicationVerificationFailure)) => {

@@ -43,10 +43,10 @@ class LeaderChannel(grpc.aio.Channel):
         options: Options = (),
     ) -> None:
         transport: Tls | PasswordTls | None = tls
-        if login and login.user in BUILT_IN_LOGINS and not tls:
+        if login and not tls:
             if asks_for_plaintext(seeds):
                 log.warning("a seed has http://, so the password travels in the clear")
-            else:
+            elif login.user in BUILT_IN_LOGINS:
                 transport = PasswordTls(login)
         self._token = Token(login) if login and not isinstance(transport, PasswordTls) else None
         self._topology = Topology(parse_seeds(seeds, has_tls=transport is not None), transport, options)

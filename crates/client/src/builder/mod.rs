@@ -112,7 +112,8 @@ impl Builder {
     /// Panics if called outside a tokio runtime.
     pub fn connect(self) -> Result<Client, Error> {
         let is_built_in = self.credentials.as_ref().is_some_and(Credentials::is_built_in);
-        let uses_password_tls = is_built_in && self.tls.is_none() && !seeds::ask_for_plaintext(&self.seeds);
+        let asks_for_plaintext = seeds::ask_for_plaintext(&self.seeds);
+        let uses_password_tls = is_built_in && self.tls.is_none() && !asks_for_plaintext;
         let seeds = seeds::parse(&self.seeds, self.tls.is_some() || uses_password_tls);
         let seeds = seeds.map_err(|why| Error::invalid("seeds", why))?;
         if seeds.len() > SEEDS_MAX {
@@ -135,7 +136,7 @@ impl Builder {
                 Authentication::Handshake(Arc::new(credentials))
             }
             Some(credentials) => {
-                if is_built_in && tls.is_none() {
+                if asks_for_plaintext && tls.is_none() {
                     tracing::warn!("a seed has http://, so the password travels in the clear");
                 }
                 Authentication::Token(Arc::new(Login::new(credentials)))
