@@ -394,7 +394,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Work is set aside because it fails on every worker
+          summary: Work is set aside because it keeps failing
           description: >-
             {{ if $labels.pool }}`quorate pool items --state set_aside` shows the errors in the pool {{ $labels.pool }}. Fix the
             cause, and run `quorate pool retry`.{{ else }}`quorate workers retry --dry-run` shows the errors. Fix the cause, and run

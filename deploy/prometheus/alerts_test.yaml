@@ -429,7 +429,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: Work is set aside because it fails on every worker
+              summary: Work is set aside because it keeps failing
               description: "`quorate workers retry --dry-run` shows the errors. Fix the cause, and run `quorate workers retry`."
       - eval_time: 10m
         alertname: QuorateClockSkew
@@ -502,7 +502,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, pool: feeds}
             exp_annotations:
-              summary: Work is set aside because it fails on every worker
+              summary: Work is set aside because it keeps failing
               description: >-
                 `quorate pool items --state set_aside` shows the errors in the pool feeds. Fix the cause, and run
                 `quorate pool retry`.

@@ -93,7 +93,7 @@ enum Command {
     Fence(fence::Arguments),
     /// Print a sample configuration file for `serve`, or check one
     Config(config::Arguments),
-    /// Create the secret that closes a cluster on a network, or print its logins or its CA
+    /// Create the secret that closes a cluster on a network, or print its logins or CA
     Secret(secret::Arguments),
     /// Show the state of every replica
     Status(status::Status),

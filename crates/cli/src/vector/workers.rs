@@ -61,7 +61,7 @@ enum Command {
     },
     /// Let a drained worker receive assignments again
     Resume(WorkerSelector),
-    /// Retry the work that was set aside because it failed on every worker
+    /// Retry the work that was set aside because it kept failing
     Retry {
         #[command(flatten)]
         collection: OptionalCollectionFlag,

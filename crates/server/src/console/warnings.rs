@@ -145,7 +145,7 @@ fn check_workers(warnings: &mut Warnings, image: &StateImage) {
     if image.set_aside_work().next().is_some() {
         warnings.add(
             Severity::Warning,
-            "Work is set aside because it fails on every worker",
+            "Work is set aside because it keeps failing",
             "`quorate workers retry --dry-run` shows the errors. Fix the cause, and run `quorate workers retry`.",
         );
     }

@@ -53,7 +53,7 @@ pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 7] {
         },
         Family {
             name: "quorate_work_set_aside",
-            help: "Number of assignments that are set aside because they fail on every worker",
+            help: "Number of assignments that are set aside because they keep failing",
             samples: pools.samples(
                 Some(image.set_aside_work().count() as u64),
                 |pool| pool.set_aside,
