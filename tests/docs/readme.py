@@ -4,7 +4,7 @@ Each must exit with 0. If a `text` block directly follows the `sh` block, the co
 
 - Cargo is not run. The build of `cargo dev` is replaced by a link to the given binary, and the gate runs the tests.
 - Helm is not run; `tests/full kubernetes` installs the chart.
-- The benchmark runs only one round.
+- The benchmark runs only one round, with fewer writes, because a debug build on a slow host cannot keep up.
 - `export` changes the environment of the commands after it.
 - A command that ends with `&` is a server, which must exit with 0 on SIGTERM at the end. The next command starts at
   once, as it does when a reader pastes the block.
@@ -135,7 +135,7 @@ class Shell:
         elif command == TEST or command.startswith("helm install "):
             pass
         elif command == BENCHMARK:
-            Process(f"target/debug/{BENCHMARK} --rounds 1", self).finish()
+            Process(f"target/debug/{BENCHMARK} --rounds 1 --write-interval-ms 10", self).finish()
         elif command.startswith("export "):
             process = Process(f"{command}; env -0", self)
             process.finish()
