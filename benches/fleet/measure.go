@@ -140,7 +140,7 @@ func (b bench) await(ctx context.Context, problem string, condition func(totals)
 }
 
 func (b bench) roles() (leader *launcher.Process, followers []*launcher.Process, err error) {
-	leader, err = launcher.Leader(b.replicas)
+	leader, err = launcher.LeaderByMetrics(b.replicas)
 	return leader, slices.DeleteFunc(slices.Clone(b.replicas), func(p *launcher.Process) bool { return p == leader }), err
 }
 
@@ -238,7 +238,7 @@ func (b bench) failOver(ctx context.Context, w writer, leader *launcher.Process,
 	if err != nil {
 		return r, err
 	}
-	successor, err := launcher.Leader(followers)
+	successor, err := launcher.LeaderByMetrics(followers)
 	r.LeaderCPUUs = (cpuAfter[successor] - cpuBefore[successor]).Microseconds() / int64(*size)
 	return r, err
 }

@@ -45,6 +45,24 @@ func Leader[N Node](replicas []N) (leader N, err error) {
 	return leader, err
 }
 
+// LeaderByMetrics returns the only replica that calls itself the leader. Unlike [Leader], it needs no login in a closed cluster.
+func LeaderByMetrics(replicas []*Process) (*Process, error) {
+	var leaders []*Process
+	for _, replica := range replicas {
+		metrics, err := read(client.Get("http://" + replica.Endpoint() + "/metrics"))
+		if err != nil {
+			return nil, err
+		}
+		if strings.Contains(string(metrics), "\netcd_server_is_leader 1\n") {
+			leaders = append(leaders, replica)
+		}
+	}
+	if len(leaders) != 1 {
+		return nil, fmt.Errorf("%d replicas call themselves the leader", len(leaders))
+	}
+	return leaders[0], nil
+}
+
 // CheckReady fails unless the replica serves reads, or the proxy has a replica.
 func (p *Process) CheckReady() error { return p.CheckReadyAt(p.clientPort) }
 
