@@ -19,6 +19,7 @@ impl Builder {
     ///
     /// - The file must have `replicas` or `peers_dns`, and `data_dir` unless [`Self::data_dir`] sets it. Other keys
     ///   have the defaults of `quorate serve`: the name is the host name, and HTTP is served on port 9091.
+    ///   Only the retention has the default of [`Self::auto_compaction`].
     /// - `QUORATE_*` environment variables are not read. A leading `~` in a path is the home directory.
     /// - `log`, `log_format` and `memory_holder` are for the `quorate` binary. They must be valid, but have no
     ///   effect here.

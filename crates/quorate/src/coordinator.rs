@@ -254,8 +254,8 @@ impl Builder {
     }
 
     /// Sets how much history of rows and etcd keys is kept. `None` keeps all of it until a client compacts. The default is
-    /// one minute for a program with views, leader tasks or leader services, and otherwise `None`. Use the same value on
-    /// every replica: the current leader's value applies.
+    /// one minute for a program with views, leader tasks, leader services or commands, and otherwise `None`. Use the same
+    /// value on every replica: the current leader's value applies.
     pub fn auto_compaction(mut self, compaction: Option<AutoCompaction>) -> Self {
         self.0.compaction = compaction;
         self.0.has_chosen_compaction = true;
