@@ -2,18 +2,26 @@
 //!
 //! The certificate is verified again only after the files or the revocation list have changed, and as of the time of
 //! the handshake, so its expiry ends nothing. Nor does a revocation list that is missing or invalid.
+//!
+//! The last step of a rotation ends every connection, and their clients dial again. Each therefore ends at a random
+//! moment within [`CLOSE_WITHIN`]. If all ended at once, the leader would lose its link to every follower together, and
+//! the new handshakes would compete for the CPU.
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use quorate_host::BoxFuture;
+use quorate_host::{BoxFuture, entropy};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
+use tokio::time::sleep;
 
-/// Resolves when `verify` rejects the `chain` of a handshake that has just ended. `changes` must date from before it.
+const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+
+/// Resolves soon after `verify` rejects the `chain` of a handshake that has just ended. `changes` must date from before it.
 pub(crate) fn revocation(
     chain: Option<&[CertificateDer<'static>]>,
     mut changes: watch::Receiver<()>,
@@ -26,6 +34,7 @@ pub(crate) fn revocation(
         {
             // An unusable revocation list gives another kind of error.
             if let Err(Error::InvalidCertificate(why)) = verify(leaf, rest, opened_at) {
+                sleep(CLOSE_WITHIN.mul_f64(entropy::random_fraction())).await;
                 return why;
             }
         }
