@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct QuorateCluster {
     cluster: Cluster,
-    /// The client for status requests, and for preparing and checking rounds.
+    /// The client for preparing and checking rounds.
     control: Client,
     /// The client whose write outages are measured. It has its own connections.
     measured_client: Client,
@@ -101,8 +101,11 @@ impl QuorateCluster {
 
     /// Returns the leader if all replicas follow it, or else the reason why they do not. All replicas must
     /// have applied `target_index`, which is set to the leader's commit index when a leader is first seen.
+    ///
+    /// The measured client asks, as etcd's does. Otherwise it would still be backing off from the replica that the
+    /// last round has restarted, and the next outage would include that dial.
     async fn check_stable(&self, target_index: &mut Option<u64>) -> Result<Leadership, String> {
-        let client = self.control.with_deadline(STATUS_TIMEOUT);
+        let client = self.measured_client.with_deadline(STATUS_TIMEOUT);
         let mut statuses = Vec::new();
         for process in self.cluster.processes() {
             if process.state() != ProcessState::Running {
