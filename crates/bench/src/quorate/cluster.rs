@@ -102,8 +102,8 @@ impl QuorateCluster {
     /// Returns the leader if all replicas follow it, or else the reason why they do not. All replicas must
     /// have applied `target_index`, which is set to the leader's commit index when a leader is first seen.
     ///
-    /// The measured client asks, as etcd's does. Otherwise it would still be backing off from the replica that the
-    /// last round has restarted, and the next outage would include that dial.
+    /// The measured client asks, and so has a connection to each replica, as it has in a cluster that has run for a while.
+    /// Otherwise it would still be backing off from the replica that the last round has restarted.
     async fn check_stable(&self, target_index: &mut Option<u64>) -> Result<Leadership, String> {
         let client = self.measured_client.with_deadline(STATUS_TIMEOUT);
         let mut statuses = Vec::new();
