@@ -63,7 +63,7 @@ var misplacedPassword = regexp.MustCompile(`(^|:|\s)([0-9A-Za-z]{32,}|[0-9A-Za-z
 var errMisplacedPassword = errors.New("cannot read the password file, whose name looks like a password and is not shown")
 
 func (c Config) isBuiltIn() bool {
-	return c.User == "quorate-worker" || c.User == "quorate-operator"
+	return c.User == "quorate-worker" || c.User == "quorate-operator" || c.User == "quorate-viewer"
 }
 
 // rejection says that the cluster does not accept the password, and what to do.

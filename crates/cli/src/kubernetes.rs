@@ -11,7 +11,7 @@ use quorate_host::{Network, Tcp};
 use quorate_kubernetes::{
     Error, RebuildProgress, RebuildRequest, is_supported_size, preflight, prepare, reconcile,
 };
-use quorate_tls::{BuiltInLogin, ClientTls, PasswordUse, Secret, Secrets};
+use quorate_tls::{BuiltInLogin, ClientTls, PasswordUse, Secrets};
 use quorate_types::format_error_chain;
 
 use crate::connect::ConnectionFlags;
@@ -264,14 +264,8 @@ impl quorate_kubernetes::ClientSettings for ConnectionFlags {
         Box::new(self.with_plaintext_seeds())
     }
 
-    fn operator_password(&self) -> Result<Option<String>, Error> {
-        self.password_of(BuiltInLogin::Operator)
-            .map_err(to_kubernetes_error)
-    }
-
-    fn secret_ids(&self) -> Result<Vec<String>, Error> {
-        let secrets = self.secrets().map_err(to_kubernetes_error)?;
-        Ok(secrets.iter().flat_map(Secrets::iter).map(Secret::id).collect())
+    fn cluster_secrets(&self) -> Result<Option<Secrets>, Error> {
+        self.secrets().map_err(to_kubernetes_error)
     }
 
     fn network(&self) -> Result<Arc<dyn Network>, Error> {

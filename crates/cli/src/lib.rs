@@ -23,6 +23,8 @@ mod member_selector;
 mod output;
 mod pool;
 mod pool_drain;
+mod pool_explain;
+mod pool_hints;
 mod pool_items;
 mod pool_move;
 mod pool_policy;
@@ -129,11 +131,11 @@ enum Command {
     Channel(channel::Arguments),
     /// Create, change, drop and show indexes
     Index(index::Arguments),
-    /// Show worker sessions
+    /// Show the sessions of the vector database's workers
     Sessions(sessions::Arguments),
     /// Simulate workers, to try out a cluster that has no real ones
     Worker(simulated_workers::Arguments),
-    /// Show the cluster's workers and their assignments, or drain a worker
+    /// Show the vector database's workers and their assignments, or drain one
     Workers(workers::Arguments),
     /// Explain where channels, segments and index tasks are placed, or why they wait
     Explain(placement::Explain),

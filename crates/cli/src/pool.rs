@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::{Client, Error, Pool, v1};
+use quorate_client::{Client, Pool, v1};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -11,7 +11,8 @@ use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
 use crate::output::{Output, TableRow};
-use crate::{pool_drain, pool_items, pool_move, pool_policy};
+use crate::pool_hints::{hint_at_name, is_unsupported};
+use crate::{pool_drain, pool_explain, pool_items, pool_move, pool_policy};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -46,6 +47,12 @@ enum Command {
     /// List a pool's items with their owners and errors; the table has those with the most crashes first
     #[command(after_help = "Example: quorate pool items shards --prefix eu- --state waiting,loading")]
     Items(pool_items::Arguments),
+    /// Show why an item does not run, and why its last runs have ended
+    #[command(after_help = "Example: quorate pool explain shards eu-1")]
+    Explain(ItemName),
+    /// List the items of all pools that are not ready, with their reasons
+    #[command(after_help = "Example: quorate pool pending")]
+    Pending,
     /// List a pool's workers
     #[command(after_help = "Example: quorate pool workers shards")]
     Workers(PoolName),
@@ -64,6 +71,24 @@ enum Command {
     /// List the prepared copies of a pool's items
     #[command(after_help = "Example: quorate pool standbys shards")]
     Standbys(PoolName),
+}
+
+impl Command {
+    /// The pool that the command expects to exist.
+    fn pool(&self) -> Option<&str> {
+        match self {
+            Self::Items(pool_items::Arguments { pool, .. })
+            | Self::Move(pool_move::Arguments { pool, .. })
+            | Self::Drain(pool_drain::Arguments { pool, .. })
+            | Self::Explain(ItemName { pool, .. })
+            | Self::Resume(WorkerName { pool, .. })
+            | Self::Workers(PoolName { pool })
+            | Self::Retry(PoolName { pool })
+            | Self::Standbys(PoolName { pool }) => Some(pool),
+            // A pool ends with its last item, and a policy can come before its first.
+            Self::List | Self::Pending | Self::Put { .. } | Self::Delete(_) | Self::Policy(_) => None,
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -112,6 +137,7 @@ json_view! {
         items: u64,
         weight: u64,
         sick: bool,
+        disconnected: bool,
         error: String,
         zone: String,
         labels: BTreeMap<String, String>,
@@ -175,6 +201,7 @@ impl TableRow for WorkerRow {
 impl WorkerRow {
     fn state(&self) -> &'static str {
         match (self.draining, self.sick) {
+            _ if self.disconnected => "disconnected",
             (true, _) if self.items == 0 => "drained",
             (true, _) => "draining",
             (false, true) => "sick",
@@ -204,6 +231,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             })
         }
         Command::Items(arguments) => pool_items::run(arguments, client, output).await,
+        Command::Explain(ItemName { pool, item }) => pool_explain::explain(pool, item, client, output).await,
+        Command::Pending => pool_explain::list_pending(client, output).await,
         Command::Workers(PoolName { pool }) => {
             let workers = client.pool(pool).workers().await?;
             output.print_rows(&Vec::from_iter(workers.iter().map(WorkerRow::of)))
@@ -236,7 +265,14 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             })
         }
     };
-    arguments.connection.run(run).await
+    let run_with_hint = async |client: &Client, output: &Output| {
+        let result = run(client, output).await;
+        match arguments.command.pool() {
+            Some(pool) => hint_at_name(client, output, pool, result).await,
+            None => result,
+        }
+    };
+    arguments.connection.run(run_with_hint).await
 }
 
 /// An existing item keeps what is not given. No path reads the item, so none can undo a concurrent change.
@@ -253,16 +289,6 @@ async fn put_item(pool: &Pool, key: &str, payload: Option<&str>, weight: Option<
                 .to_owned(),
         )),
         result => Ok(result?),
-    }
-}
-
-/// Whether a replica of 0.10.0 keeps the cluster from serving a patch.
-fn is_unsupported(error: &Error) -> bool {
-    match error {
-        Error::Protocol { message, .. } => message.starts_with("Unimplemented"),
-        // That release requires root for a method that it does not know. A patch itself never needs root.
-        Error::Denied { message } => message.contains("root role"),
-        _ => error.reason() == Some(v1::Reason::FeatureLevel),
     }
 }
 

@@ -16,7 +16,7 @@ const KEYS_SHOWN_MAX: usize = 10;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Name of the pool
-    pool: String,
+    pub(crate) pool: String,
     /// Name of the worker
     worker: String,
     /// Wait until the worker has no items, at most until the deadline

@@ -13,7 +13,7 @@ use crate::output::{Format, Output, TableRow, enum_name};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Name of the pool
-    pool: String,
+    pub(crate) pool: String,
     /// List only the items whose keys start with this
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,

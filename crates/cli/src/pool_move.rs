@@ -11,7 +11,7 @@ use crate::output::Output;
 #[command(override_usage = "quorate pool move [OPTIONS] <POOL> <KEY> <WORKER|--stop <REASON>|--clear>")]
 pub(crate) struct Arguments {
     /// Name of the pool
-    pool: String,
+    pub(crate) pool: String,
     /// Key of the item
     #[arg(value_name = "KEY")]
     item: String,

@@ -85,6 +85,8 @@ enum Login {
     Worker,
     /// May do everything
     Operator,
+    /// May read the status, pools, roles and metrics, but no payload, row or key
+    Viewer,
 }
 
 pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
@@ -109,6 +111,7 @@ fn name_and_password(arguments: LoginArguments) -> Result<(&'static str, String)
     let login = match arguments.login {
         Login::Worker => BuiltInLogin::Worker,
         Login::Operator => BuiltInLogin::Operator,
+        Login::Viewer => BuiltInLogin::Viewer,
     };
     let secrets = arguments.secret.load()?;
     Ok((login.name(), secrets.first().password(login.name())))

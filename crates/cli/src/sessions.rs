@@ -10,6 +10,7 @@ use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
 use crate::output::time::{format_ms, format_utc};
 use crate::output::{Output, TableRow, enum_name};
+use crate::pool_hints::hint_at_pools;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
@@ -21,7 +22,7 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// List all live sessions
+    /// List the live sessions; `quorate pool workers` lists the workers of a pool
     #[command(after_help = "Example: quorate sessions list --kind query-node --output json")]
     List {
         /// Only the sessions of this kind of worker
@@ -74,7 +75,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let Command::List { kind } = arguments.command;
     let run = async |client: &Client, output: &Output| {
         let rows = client.sessions().list_all(kind.map(v1::WorkerKind::from));
-        output.print_stream(rows, SessionView::of).await
+        let result = output.print_stream(rows, SessionView::of).await;
+        hint_at_pools(client, output, "workers POOL", result).await
     };
     arguments.connection.run(run).await
 }

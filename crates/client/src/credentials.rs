@@ -115,7 +115,7 @@ impl Credentials {
         }
     }
 
-    /// Whether this is `quorate-worker` or `quorate-operator`.
+    /// Whether this is `quorate-worker`, `quorate-operator` or `quorate-viewer`.
     #[doc(hidden)]
     #[must_use]
     pub fn is_built_in(&self) -> bool {

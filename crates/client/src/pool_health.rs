@@ -2,6 +2,7 @@
 
 use futures_util::TryStreamExt;
 use quorate_api::v1;
+use quorate_api::v1::pool_item::State;
 
 use crate::error::Error;
 use crate::pages::all_pages;
@@ -16,6 +17,42 @@ impl Pool {
         };
         all_pages!(self.item_health_page(request).items)
             .try_collect()
+            .await
+    }
+
+    /// Says since when an item is in its state, what it waits for, and why its last runs have ended.
+    pub async fn explain(&self, key: impl Into<String>) -> Result<Option<v1::ExplainedPoolItem>, Error> {
+        let request = v1::ExplainPoolItemsRequest {
+            pool: self.name.clone(),
+            key: key.into(),
+            ..Default::default()
+        };
+        // An empty key would select every item.
+        if request.key.is_empty() {
+            return Ok(None);
+        }
+        Ok(self.explanation_page(request).await?.items.pop())
+    }
+
+    /// Lists the items that are not ready, by key. They are explained as by [`Self::explain`], but have no history.
+    pub async fn pending(&self) -> Result<Vec<v1::ExplainedPoolItem>, Error> {
+        let states = [State::Waiting, State::Loading, State::Stopping, State::SetAside];
+        let request = v1::ExplainPoolItemsRequest {
+            pool: self.name.clone(),
+            states: states.map(i32::from).into(),
+            ..Default::default()
+        };
+        all_pages!(self.explanation_page(request).items)
+            .try_collect()
+            .await
+    }
+
+    async fn explanation_page(
+        &self,
+        request: v1::ExplainPoolItemsRequest,
+    ) -> Result<v1::ExplainPoolItemsResponse, Error> {
+        self.handle
+            .call_leader("/quorate.v1.PoolHealth/ExplainPoolItems", request)
             .await
     }
 

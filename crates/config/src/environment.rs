@@ -96,7 +96,7 @@ impl Environment {
 }
 
 /// The known name closest to `name`, if `name` looks like a typo of it.
-pub(crate) fn closest_name(name: &str, known: impl Iterator<Item = String>) -> Option<String> {
+pub fn closest_name(name: &str, known: impl Iterator<Item = String>) -> Option<String> {
     let distances = known
         .filter(|known| known.len().abs_diff(name.len()) <= TYPO_DISTANCE_MAX)
         .map(|known| (strsim::osa_distance(name, &known), known));

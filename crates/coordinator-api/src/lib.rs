@@ -7,6 +7,7 @@
 //! - `session` serves the streams of workers.
 //! - `reports` keeps what the owners of items report.
 //! - `routes` keeps the routing tables of pools.
+//! - `run_history` keeps the runs of items that have ended lately.
 //! - `context` runs reads and writes on the leader, and redirects clients to it.
 //! - `status` maps errors to gRPC statuses.
 //! - `convert` validates requests and builds responses.
@@ -22,6 +23,7 @@ mod permission_check;
 mod reports;
 pub mod revocable;
 mod routes;
+mod run_history;
 mod service;
 mod session;
 mod status;

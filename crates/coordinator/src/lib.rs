@@ -56,6 +56,7 @@ pub use pool::row::{
 pub use reads::health::{SetAsideWork, SickWorker};
 pub use reads::pools::{PoolSummary, PoolView};
 pub use reads::relisted::Relisted;
+pub use reads::runs::EndedRun;
 pub use reads::transitions::HealthTransition;
 pub use reads::worker_updates::WorkerUpdate;
 pub use rejection::CoordinatorRejection;

@@ -115,6 +115,13 @@ impl KubeClient {
         patched.ok_or_else(|| Error::Retry(format!("the ConfigMap {name} does not exist")))
     }
 
+    /// Returns false if the Secret does not exist, or this service account may not change it.
+    pub(crate) async fn patch_secret(&self, name: &str, patch: Value) -> Result<bool, Error> {
+        let path = self.path("secrets", name);
+        let patched = self.call_allowing(StatusCode::FORBIDDEN, Method::PATCH, &path, Some(patch));
+        Ok(patched.await?.is_some())
+    }
+
     fn path(&self, resource: &str, name: &str) -> String {
         format!("/api/v1/namespaces/{}/{resource}/{name}", self.namespace)
     }

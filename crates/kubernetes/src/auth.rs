@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthenticateRequest,
 };
 use quorate_host::{channel_endpoint, connect_lazy};
-use quorate_tls::BuiltInLogin;
+use quorate_tls::{BuiltInLogin, Secrets};
 use quorate_types::format_error_chain;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
@@ -36,7 +36,7 @@ pub(crate) async fn enable(connection: &dyn ClientSettings, address: &str) -> Re
         Err(status) if status.message().ends_with("authentication is not enabled") => MetadataMap::new(),
         // A closed replica also rejects root while authentication is off.
         Err(status) if status.code() == Code::InvalidArgument => {
-            let headers = operator_headers_if_off(&mut auth, connection.operator_password()?).await;
+            let headers = operator_headers_if_off(&mut auth, connection.cluster_secrets()?).await;
             headers.map_err(failed)?.ok_or_else(|| {
                 Error::Failed(
                     "authentication is on, and root has another password; put that one in the Secret"
@@ -82,12 +82,13 @@ pub(crate) async fn enable(connection: &dyn ClientSettings, address: &str) -> Re
 /// The token of the built-in operator. `None` if there is no secret, or if authentication is on.
 async fn operator_headers_if_off(
     auth: &mut AuthClient<Channel>,
-    password: Option<String>,
+    secrets: Option<Secrets>,
 ) -> Result<Option<MetadataMap>, Status> {
-    let Some(password) = password else {
+    let Some(secrets) = secrets else {
         return Ok(None);
     };
     let name = BuiltInLogin::Operator.name().to_owned();
+    let password = secrets.first().password(&name);
     let token = auth
         .authenticate(AuthenticateRequest { name, password })
         .await?

@@ -1,6 +1,7 @@
 //! The health check of `reconcile --check`, which `helm test` runs.
 
 use quorate_client::Client;
+use quorate_tls::{Secret, Secrets};
 use quorate_types::NodeId;
 
 use crate::cluster::Cluster;
@@ -47,7 +48,13 @@ pub(crate) async fn run(
 
 /// Asks for a retry until every replica has this process's secrets. The next step of a rotation is safe only then.
 pub(crate) async fn wait_for_secrets(connection: &dyn ClientSettings, client: &Client) -> Result<(), Error> {
-    let ids = connection.secret_ids()?;
+    let ids = Vec::from_iter(
+        connection
+            .cluster_secrets()?
+            .iter()
+            .flat_map(Secrets::iter)
+            .map(Secret::id),
+    );
     for member in client.members() {
         let status = client.cluster().status(NodeId(member.node_id)).await;
         let status = status.map_err(|error| retry_later(&error.to_string()))?;

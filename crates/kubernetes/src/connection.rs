@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_host::Network;
+use quorate_tls::Secrets;
 
 use crate::error::Error;
 
@@ -14,10 +15,8 @@ pub trait ClientSettings {
     ///
     /// It has the built-in operator's login if there is a secret, because root exists only once authentication is on.
     fn client(&self, seeds: Vec<String>) -> Result<Client, Error>;
-    /// The password of that login, if there is a secret.
-    fn operator_password(&self) -> Result<Option<String>, Error>;
-    /// The ids of the secrets, starting with the one that signs. Empty if there is no secret.
-    fn secret_ids(&self) -> Result<Vec<String>, Error>;
+    /// The cluster's secrets, if there are any.
+    fn cluster_secrets(&self) -> Result<Option<Secrets>, Error>;
     /// A network with the client's TLS, whose connections are not logged in.
     fn network(&self) -> Result<Arc<dyn Network>, Error>;
     /// The same settings for replicas that do not derive the client port's TLS from the secret.

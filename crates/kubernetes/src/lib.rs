@@ -25,6 +25,7 @@ pub mod reconcile;
 mod records;
 mod stateful_set;
 mod target;
+mod viewer;
 
 pub use connection::ClientSettings;
 pub use error::Error;

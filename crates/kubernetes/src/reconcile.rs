@@ -16,6 +16,7 @@ use crate::rebuild::{self, RebuildRequest};
 use crate::records::StateConfigMap;
 use crate::stateful_set::StatefulSet;
 use crate::target::Target;
+use crate::viewer::ViewerSecret;
 use crate::{auth, cancelled, check, claims, plan};
 
 const BUSY_POLL_EVERY: Duration = Duration::from_secs(1);
@@ -61,6 +62,7 @@ pub async fn run(options: &Options, connection: &dyn ClientSettings) -> Result<(
         auth_enabled_in: None,
         started: Instant::now(),
         protected: BTreeSet::new(),
+        viewer_secret: ViewerSecret::default(),
     };
     let mut log = DedupLog::default();
     loop {
@@ -88,6 +90,7 @@ struct Reconciler<'a> {
     auth_enabled_in: Option<String>,
     /// The uids of the pods whose PersistentVolumeClaims are already annotated against deletion by Argo CD.
     protected: BTreeSet<String>,
+    viewer_secret: ViewerSecret,
     started: Instant,
 }
 
@@ -101,6 +104,10 @@ impl Reconciler<'_> {
             ..
         } = self.options;
         let set = target.observe(self.api).await?;
+        let secrets = self.connection.cluster_secrets()?;
+        self.viewer_secret
+            .update(self.api, &target.statefulset, secrets)
+            .await?;
         let mut records = StateConfigMap::read(self.api, &set).await?;
         let failed_rebuild = match rebuild::advance(self.api, &mut records, &set, request).await? {
             Some(failure) if !watch && !request.rollback => return Err(failure),

@@ -23,6 +23,7 @@ use crate::leader_task::{self, TaskError};
 use crate::service::gate::Gate;
 use crate::service::handler::UserService;
 use crate::service::responses;
+use crate::service::span::SetTraceParent;
 use crate::store::handle::KeyStore;
 use crate::supervision::{candidacy, handover, stuck_closure};
 
@@ -43,6 +44,7 @@ pub(crate) struct Application {
     pub(crate) data_version: u32,
     pub(crate) request_bytes_max: Option<usize>,
     pub(crate) transaction_budget: Option<Duration>,
+    pub(crate) set_trace_parent: Option<SetTraceParent>,
 }
 
 impl Application {
@@ -129,7 +131,13 @@ impl Application {
             program.spawn(async move { leader_task::lead(&context, name, move |guard| task(guard)).await });
         }
         let request_bytes_max = self.request_bytes_max.unwrap_or(usize::MAX);
-        let gate = Gate::new(context.clone(), authorizer, program.clone(), request_bytes_max);
+        let gate = Gate::new(
+            context.clone(),
+            authorizer,
+            program.clone(),
+            request_bytes_max,
+            self.set_trace_parent,
+        );
         for (name, service) in self.services {
             routes = match self.public_services.contains(name) {
                 true => gate.clone().public().add_service(routes, name, service),

@@ -8,7 +8,7 @@ use quorate_etcd::{Denied, Right, TokenChecker};
 use quorate_host::{BoxFuture, CertificateName, ProvedLogin};
 use quorate_kv::{KV_ROOT, KvAuthError};
 use quorate_replica::Replica;
-use quorate_server::Logins;
+use quorate_server::{Logins, Rights};
 use quorate_tls::BuiltInLogin;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -51,7 +51,7 @@ impl Logins for PortLogins {
         metadata: &'a MetadataMap,
         certificate: Option<CertificateName>,
         needs_leader: bool,
-    ) -> BoxFuture<'a, Result<bool, Status>> {
+    ) -> BoxFuture<'a, Result<Rights, Status>> {
         Box::pin(async move {
             let login = self.tokens.built_in_login(metadata);
             if self.is_closed && login.is_none() {
@@ -72,7 +72,11 @@ impl Logins for PortLogins {
                     })
                 })?;
             }
-            Ok(login == Some(BuiltInLogin::Worker))
+            Ok(match login {
+                Some(BuiltInLogin::Worker) => Rights::Worker,
+                Some(BuiltInLogin::Viewer) => Rights::Viewer,
+                Some(BuiltInLogin::Operator) | None => Rights::Own,
+            })
         })
     }
 
@@ -81,6 +85,10 @@ impl Logins for PortLogins {
         let mut token = HeaderValue::try_from(token).ok()?;
         token.set_sensitive(true);
         Some(token)
+    }
+
+    fn check_viewer(&self, user: &str, password: &str) -> Option<bool> {
+        (user == BuiltInLogin::Viewer.name()).then(|| self.tokens.built_in_token(user, password).is_some())
     }
 }
 

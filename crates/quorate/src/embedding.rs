@@ -1,5 +1,6 @@
 //! The methods with which a program builds its own coordinator on a replica.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -172,6 +173,19 @@ impl Builder {
     /// fails with `RESOURCE_EXHAUSTED`. Idle streams do not count. By default there is no limit.
     pub fn request_bytes_in_flight_max(mut self, bytes: usize) -> Self {
         self.0.application.request_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Puts each call of your services into its caller's trace. `set_parent` gets the call's new span `request`, and
+    /// those of its headers `traceparent`, `tracestate` and `baggage` that it has. An OpenTelemetry propagator reads
+    /// that map.
+    ///
+    /// The call's phases are children of that span, with the target `quorate::phases` and the level `debug`.
+    pub fn trace_parent(
+        mut self,
+        set_parent: impl Fn(&tracing::Span, &HashMap<String, String>) + Send + Sync + 'static,
+    ) -> Self {
+        self.0.application.set_trace_parent = Some(Arc::new(set_parent));
         self
     }
 

@@ -3,8 +3,10 @@
 //! The caller may stop polling at any `await`. So whatever other transactions wait for runs in a spawned task.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use quorate_host::request::Phase;
 use quorate_types::limits::IDS_PER_REQUEST_MAX;
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
@@ -68,10 +70,9 @@ impl LeaderGuard {
     ) -> Result<Run, StoreError> {
         let budget = self.transaction_budget();
         loop {
-            let turn = ticket
-                .turn(stuck_after(budget).max(TIMEOUT))
-                .await
-                .map_err(StoreError::no_turn)?;
+            let turn = self
+                .wait_for_turn(&mut ticket, stuck_after(budget).max(TIMEOUT))
+                .await?;
             if !self.is_valid() {
                 return Err(StoreError::NotLeader);
             }
@@ -91,7 +92,7 @@ impl LeaderGuard {
             let run = Arc::new(ClosureRun {
                 origin: Arc::clone(self.origin()),
                 budget,
-                started: std::time::Instant::now(),
+                started: Instant::now(),
             });
             let output = self.run_closure(body, &chain, &run);
             ticket.record_run(run.started.elapsed());
@@ -118,6 +119,22 @@ impl LeaderGuard {
         }
     }
 
+    async fn wait_for_turn(&self, ticket: &mut Ticket, timeout: Duration) -> Result<Turn, StoreError> {
+        let (phase, began) = (Phase::Queue.begin(), Instant::now());
+        let blame = || {
+            if let Some(phase) = &phase
+                && let Some(origin) = self.store().health.closures.slowest_since(began)
+            {
+                phase.blame(&origin.method);
+            }
+        };
+        // Also before the wait, because the caller may give up during it.
+        blame();
+        let turn = ticket.turn(timeout).await;
+        blame();
+        turn.map_err(StoreError::no_turn)
+    }
+
     /// Fails if the closure exceeds its budget, whatever it returns.
     fn run_closure(
         &self,
@@ -125,6 +142,7 @@ impl LeaderGuard {
         chain: &Chain,
         run: &Arc<ClosureRun>,
     ) -> Result<Output, StoreError> {
+        let _phase = Phase::Closure.begin();
         let (health, state) = (&self.store().health, chain.state());
         let mut tx = Transaction::new(&state, self.pipeline().ids.clone()).within(run);
         let is_accepted = health.closures.track(run, || body(&mut tx));
@@ -163,7 +181,10 @@ impl LeaderGuard {
             }
         });
         // The task is cancelled only if its runtime shuts down.
-        task.await.unwrap_or(Err(StoreError::NotLeader))
+        Phase::Commit
+            .around(task)
+            .await
+            .unwrap_or(Err(StoreError::NotLeader))
     }
 
     async fn carry_out(&self, preparation: Preparation) -> Result<(), StoreError> {

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use quorate_host::BoxFuture;
-use quorate_host::request::{Fact, note};
+use quorate_host::request::{Fact, Phase, note};
 use quorate_replica::Unavailable;
 use tokio::time::Instant;
 
@@ -138,12 +138,14 @@ impl LeaderGuard {
                     run.chain.close();
                 }
                 let committed = async {
-                    let commit = self
-                        .start_commit(run, on_commit.as_ref())?
-                        .await
-                        .unwrap_or(Err(StoreError::OutcomeUnknown))?;
+                    let proposing = async {
+                        self.start_commit(run, on_commit.as_ref())?
+                            .await
+                            .unwrap_or(Err(StoreError::OutcomeUnknown))
+                    };
+                    let commit = Phase::Commit.around(proposing).await?;
                     // The outcome stands even if the term ends meanwhile.
-                    let _ = self.wait_for_views().await;
+                    let _ = Phase::Views.around(self.wait_for_views()).await;
                     Ok(commit)
                 };
                 let proposed_at = Instant::now();
@@ -155,7 +157,7 @@ impl LeaderGuard {
                     Ok(Commit::Applied) => return Ok(()),
                     Ok(Commit::NotAppended) if may_retry => {
                         tracing::debug!("a transaction runs again once Raft takes entries");
-                        self.flush().await?;
+                        Phase::Commit.around(self.flush()).await?;
                         conflicts += 1;
                     }
                     Ok(Commit::NotAppended) => return Err(StoreError::unavailable(Unavailable::TimedOut)),

@@ -1,4 +1,4 @@
-//! The classes of methods: for anyone, for workers, and for operators.
+//! The classes of methods: for anyone, for workers, for the viewer, and for operators.
 //!
 //! The built-in worker's login gets the workers' methods. So does every caller of the client port, while operators have
 //! an address of their own.
@@ -29,7 +29,7 @@ const CLASSES: &[(&str, &str, &str)] = &[
     ("quorate.v1.PoolRoutes", "WatchRoutes", ""),
     ("quorate.v1.PoolItems", "", "PutPoolItems PatchPoolItem SetPoolItemTarget SetPoolItemWeight"),
     ("quorate.v1.PoolPolicies", "", "GetPoolPolicy SetPoolPolicy ListPoolStandbys"),
-    ("quorate.v1.PoolHealth", "", "ListPoolHealth ListPoolItemHealth"),
+    ("quorate.v1.PoolHealth", "", "ListPoolHealth ListPoolItemHealth ExplainPoolItems"),
     ("quorate.v1.Roles", "Heartbeat Wait List", "Transfer"),
 
     // The workers of a vector database read the catalog, and report their segments.
@@ -95,6 +95,26 @@ const FOR_ANYONE: [&str; 8] = [
     "/quorate.proxy.v1.Proxy/Heartbeat",
 ];
 
+/// What the built-in viewer may also call. None of these changes anything, and only `ListPoolItems` has payloads, which
+/// its handler leaves out.
+const FOR_VIEWER: [&str; 15] = [
+    "/quorate.proxy.v1.Proxy/RenewToken",
+    "/quorate.v1.Cluster/Status",
+    "/quorate.v1.LeaderPriorities/ListLeaderPriorities",
+    "/quorate.v1.PoolHealth/ExplainPoolItems",
+    "/quorate.v1.PoolHealth/ListPoolHealth",
+    "/quorate.v1.PoolHealth/ListPoolItemHealth",
+    "/quorate.v1.PoolPolicies/GetPoolPolicy",
+    "/quorate.v1.PoolPolicies/ListPoolStandbys",
+    "/quorate.v1.Pools/ListPoolItems",
+    "/quorate.v1.Pools/ListPoolWorkers",
+    "/quorate.v1.Pools/ListPools",
+    "/quorate.v1.Roles/List",
+    "/quorate.v1.Sessions/ListSessions",
+    "/quorate.v1.WorkerHealth/ListSickWorkers",
+    "/quorate.v1.Workers/ListWorkers",
+];
+
 /// The beginnings of the coordinator API's paths that every replica serves itself.
 const SERVED_BY_ANY_REPLICA: [&str; 8] = [
     "/quorate.v1.Activity/",
@@ -127,6 +147,22 @@ impl WorkersOnly {
                 "the login quorate-worker has only a worker's rights; use the one that `quorate secret login operator` prints",
             )),
         }
+    }
+}
+
+/// The extension of a request that has the built-in viewer's login.
+#[derive(Debug, Clone, Copy)]
+pub struct Viewer;
+
+impl Viewer {
+    pub(crate) fn check(self, path: &str) -> Result<(), Status> {
+        if FOR_VIEWER.contains(&path) {
+            return Ok(());
+        }
+        Err(refusal(
+            Code::PermissionDenied,
+            "the login quorate-viewer may only read the status, pools and roles; use the one that `quorate secret login operator` prints",
+        ))
     }
 }
 

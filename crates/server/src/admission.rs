@@ -1,4 +1,4 @@
-//! Keeps callers without a login out of a closed replica, and limits the built-in worker to a worker's methods.
+//! Keeps callers without a login out of a closed replica, and limits the built-in worker and viewer to their methods.
 //!
 //! A call is checked where it is served, and also before it is forwarded, because the other replica may be open.
 
@@ -13,27 +13,41 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
-use crate::access::{self, WorkersOnly};
+use crate::access::{self, Viewer, WorkersOnly};
+
+/// The methods that a caller may reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rights {
+    /// Those of the built-in worker.
+    Worker,
+    /// Those of the built-in viewer.
+    Viewer,
+    /// All, and each checks the caller's own permissions.
+    Own,
+}
 
 /// Tells who a caller is. The etcd API owns the users and tokens.
 pub trait Logins: Send + Sync + 'static {
-    /// Fails if the replica is closed and the caller has no valid login. Returns whether it is the built-in worker.
+    /// Fails if the replica is closed and the caller has no valid login.
     /// Unless the call `needs_leader`, neither does this check.
     fn identify<'a>(
         &'a self,
         metadata: &'a MetadataMap,
         certificate: Option<CertificateName>,
         needs_leader: bool,
-    ) -> BoxFuture<'a, Result<bool, Status>>;
+    ) -> BoxFuture<'a, Result<Rights, Status>>;
 
     /// A token for a connection that has proved `login`. `None` if its secret has just been removed.
     fn token_of(&self, login: &ProvedLogin) -> Option<HeaderValue>;
+
+    /// Whether `password` is the built-in viewer's. `None` if `user` is someone else.
+    fn check_viewer(&self, user: &str, password: &str) -> Option<bool>;
 }
 
 #[derive(Clone)]
 pub(crate) struct Admission {
     pub(crate) logins: Arc<dyn Logins>,
-    /// Any login may call these, and the program decides what it gets.
+    /// Any login but the viewer's may call these, and the program decides what it gets.
     pub(crate) program_services: Arc<[&'static str]>,
     /// Those of them that need no login.
     pub(crate) public_services: Arc<[&'static str]>,
@@ -54,14 +68,17 @@ impl Admission {
         }
         let metadata = MetadataMap::from_headers(request.headers().clone());
         let certificate = request.extensions().get::<CertificateName>().cloned();
-        if self
-            .logins
-            .identify(&metadata, certificate, access::is_redirected(path))
-            .await?
-            && !access::is_of_service(path, &self.program_services)
-        {
-            WorkersOnly::Login.check(path)?;
-            request.extensions_mut().insert(WorkersOnly::Login);
+        let needs_leader = access::is_redirected(path);
+        match self.logins.identify(&metadata, certificate, needs_leader).await? {
+            Rights::Worker if !access::is_of_service(path, &self.program_services) => {
+                WorkersOnly::Login.check(path)?;
+                request.extensions_mut().insert(WorkersOnly::Login);
+            }
+            Rights::Viewer => {
+                Viewer.check(path)?;
+                request.extensions_mut().insert(Viewer);
+            }
+            Rights::Worker | Rights::Own => {}
         }
         Ok(())
     }

@@ -2,15 +2,31 @@
 
 use std::sync::Arc;
 
+use quorate_api::v1;
+use quorate_coordinator::{PoolView, Session};
 use quorate_host::Clock;
 use quorate_machine::StateImage;
 use quorate_types::Histogram;
+use tonic::Status;
 
 use crate::admission::Logins;
 use crate::requests::RequestLog;
 
 /// Returns whether the worker session with this id has an open stream to this replica.
 pub type SessionStreamLookup = Box<dyn Fn(u64) -> bool + Send + Sync>;
+
+/// The listings of the pool services, from this replica's own state. The console thus shows what the commands show.
+pub trait PoolListings: Send + Sync {
+    /// The response to `ExplainPoolItems`.
+    fn items(
+        &self,
+        image: &StateImage,
+        request: &v1::ExplainPoolItemsRequest,
+    ) -> Result<v1::ExplainPoolItemsResponse, Status>;
+
+    /// One entry of `ListPoolWorkers`.
+    fn worker(&self, pool: &PoolView, session: Session) -> v1::PoolWorkerInfo;
+}
 
 /// The inputs of the HTTP endpoints and the console that do not come from the replica.
 pub struct Environment {
@@ -37,7 +53,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// The console and the metrics need no login, so they hide the names that a client needs one to see.
+    /// Without the viewer's login, the console and the metrics hide the names that a client needs a login to see.
     pub(crate) fn hides_names(&self, image: Option<&StateImage>) -> bool {
         self.requires_client_auth
             || self.is_login_required && image.is_none_or(|image| image.kv_auth().is_on())

@@ -43,11 +43,11 @@ mod streams;
 pub mod tables;
 
 pub use accept::accept;
-pub use access::WorkersOnly;
-pub use admission::Logins;
+pub use access::{Viewer, WorkersOnly};
+pub use admission::{Logins, Rights};
 pub use console::report::program_report_of;
 pub use descriptors::check_descriptors;
-pub use environment::{Environment, ProgramHooks, SessionStreamLookup};
+pub use environment::{Environment, PoolListings, ProgramHooks, SessionStreamLookup};
 pub use forwarding::{Forwarder, FromProgram};
 pub use keepalive::Keepalive;
 pub use lifecycle::{LEAVE_WINDOW_MAX, Lifecycle};

@@ -27,7 +27,7 @@ use crate::admission::{Admission, Logins};
 use crate::audience::{Audience, Entrance};
 use crate::connection_end::{EndRecordingStream, classify};
 use crate::console::{Console, ConsoleSources};
-use crate::environment::{Environment, SessionStreamLookup};
+use crate::environment::{Environment, PoolListings, SessionStreamLookup};
 use crate::forwarding::{Forwarder, Receiver};
 use crate::keepalive::Keepalive;
 use crate::lifecycle::{LEAVE_WINDOW_MAX, Lifecycle, StreamExecutor};
@@ -82,6 +82,8 @@ pub struct Services {
     pub routes: Routes,
     /// Tells the console which workers are connected.
     pub session_stream_lookup: SessionStreamLookup,
+    /// Gives the console the items and workers of pools.
+    pub pool_listings: Arc<dyn PoolListings>,
 }
 
 /// A running server. Dropping it ends its tasks without waiting for them.
@@ -154,6 +156,7 @@ impl Server {
             replica: replica.clone(),
             routes: routes.clone(),
             session_stream_lookup: services.session_stream_lookup,
+            pool_listings: services.pool_listings,
             environment: Arc::clone(&environment),
             listener: listeners.http.as_ref().and_then(|http| http.local_address().ok()),
         });

@@ -1,4 +1,4 @@
-//! The two logins whose passwords derive from the cluster's secret.
+//! The logins whose passwords derive from the cluster's secret.
 
 /// A login that needs no stored user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -7,11 +7,13 @@ pub enum BuiltInLogin {
     Worker,
     /// May do everything.
     Operator,
+    /// May read the status, pools, roles and metrics, but no payload, row or key.
+    Viewer,
 }
 
 impl BuiltInLogin {
-    /// Both logins.
-    pub const ALL: [Self; 2] = [Self::Worker, Self::Operator];
+    /// Every login.
+    pub const ALL: [Self; 3] = [Self::Worker, Self::Operator, Self::Viewer];
 
     /// The user name. [`crate::Secret::password`] derives the password from it, so it never changes.
     #[must_use]
@@ -19,6 +21,7 @@ impl BuiltInLogin {
         match self {
             Self::Worker => "quorate-worker",
             Self::Operator => "quorate-operator",
+            Self::Viewer => "quorate-viewer",
         }
     }
 

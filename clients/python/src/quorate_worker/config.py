@@ -8,7 +8,7 @@ from pathlib import Path
 
 import grpc
 
-BUILT_IN_LOGINS = ("quorate-worker", "quorate-operator")
+BUILT_IN_LOGINS = ("quorate-worker", "quorate-operator", "quorate-viewer")
 # A secret, a built-in password or a whole login, in letters and digits or in base64.
 MISPLACED_PASSWORD = re.compile(r"(^|:|\s)([0-9A-Za-z]{32,}|[0-9A-Za-z+/]{32,}=+)\s*$")
 

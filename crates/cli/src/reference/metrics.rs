@@ -20,7 +20,7 @@ header, in Prometheus' classic text format.
 A histogram has the usual `_bucket`, `_sum` and `_count` series. The `node` label is the node ID of a peer.
 A gRPC method has series from its first call on, and a role while it has candidates.
 The label `pool` has one value for each of up to 256 pools, and a series without it is for work outside pools. While
-[names are hidden](../operate/security.md#what-authentication-does-not-protect), that series covers the pools too.
+[names are hidden](../operate/monitoring.md#the-viewers-login), that series covers the pools too.
 While workers are sick, `quorate_sick_worker_info` has up to 100 series with the labels `worker`, `fault` and `kind`.
 
 ";

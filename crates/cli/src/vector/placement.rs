@@ -13,6 +13,7 @@ use crate::exit::Failure;
 use crate::output::json_view::json_view;
 use crate::output::text::{escape_control_chars, wrap_words};
 use crate::output::{Format, enum_name, write};
+use crate::pool_hints::hint_at_pools;
 use crate::sessions::WorkerKindArg;
 use crate::vector::workers::{WorkId, worker_by_name};
 
@@ -137,6 +138,10 @@ pub(crate) async fn explain(arguments: Explain) -> Result<(), Failure> {
     let selector = arguments.selector;
     let work = Some(selector.to_proto());
     let response = client.workers().explain(v1::ExplainRequest { work }).await;
+    let response = match response {
+        Ok(response) => Ok(response),
+        Err(error) => hint_at_pools(&client, &output, "explain POOL KEY", Err(error.into())).await,
+    };
     client.close().await;
     let response = response?;
     let waiting_hint = waiting_hint(&selector, &response);

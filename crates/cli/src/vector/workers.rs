@@ -17,6 +17,7 @@ use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
 use crate::output::text::escape_control_chars;
 use crate::output::{Output, TableRow, enum_name};
+use crate::pool_hints::hint_at_pools;
 use crate::sessions::WorkerKindArg;
 use crate::vector::selector::OptionalCollectionFlag;
 use health::Sickness;
@@ -139,6 +140,13 @@ struct DrainResult {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let deadline = Instant::now() + arguments.connection.deadline();
+    let (counterpart, names_a_worker) = match arguments.command {
+        Command::List => ("workers POOL", false),
+        Command::Retry { .. } => ("retry POOL", false),
+        Command::Describe(_) => ("items POOL", true),
+        Command::Drain { .. } => ("drain POOL WORKER", true),
+        Command::Resume(_) => ("resume POOL WORKER", true),
+    };
     let run = async |client: &Client, output: &Output| match arguments.command {
         Command::List => {
             let sick = health::sick_workers(client).await?;
@@ -158,7 +166,14 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             id => health::retry(client, output, id).await,
         },
     };
-    arguments.connection.run(run).await
+    let run_with_hint = async |client: &Client, output: &Output| {
+        let result = run(client, output).await;
+        match result {
+            Ok(()) if names_a_worker => Ok(()),
+            result => hint_at_pools(client, output, counterpart, result).await,
+        }
+    };
+    arguments.connection.run(run_with_hint).await
 }
 
 /// Starts draining a worker. With a `deadline`, waits until the worker has no assignments.

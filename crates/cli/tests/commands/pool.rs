@@ -537,3 +537,47 @@ async fn items_are_filtered_and_show_the_age_of_their_reports() {
     cluster.succeeds(&words("pool put p a/2"));
     assert!(client.pool("p").get("a/2").await.unwrap().is_some());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_say_why_items_wait_and_where_else_to_look() {
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
+    let notes = |line: &str| cluster.run(&words(line)).err;
+    assert_eq!(notes("sessions list"), "");
+    client.pool("idle").put("k", "", 1).await.unwrap();
+    client.pool("shards").put("k", "", 1).await.unwrap();
+    let worker = Worker::pool(&client, "shards", "a").ttl(HOUR);
+    let _a = worker.start(serve).await.unwrap();
+    wait_for_owners(&client, "shards", &["a"]).await;
+    let pending = cluster.json(&words("pool pending"));
+    assert!(
+        pending["pool"] == "idle" && pending["reason"] == "the pool has no worker",
+        "{pending}"
+    );
+
+    let reason = "no \u{1b}[2J room";
+    let target = quorate_client::Target::Wait(reason);
+    client.pool("shards").set_target("k", target).await.unwrap();
+    WAIT.until("the item waits", async || {
+        cluster.json(&words("pool explain shards k"))["history"]["runs"][0]["worker"] == "a"
+    })
+    .await;
+    let text = cluster.succeeds(&words("pool explain shards k")) + &cluster.succeeds(&words("pool pending"));
+    assert!(
+        text.contains("waiting for") && text.contains("it must wait: no") && !text.contains('\u{1b}'),
+        "{text}"
+    );
+
+    for (line, want) in [
+        ("sessions list", "quorate pool workers"),
+        ("workers list", "quorate pool workers"),
+        ("workers drain a", "quorate pool drain"),
+        ("explain k", "quorate pool explain"),
+        ("pool items shadrs", r#"did you mean "shards"?"#),
+        ("pool explain other k", "quorate pool list"),
+    ] {
+        let notes = notes(line);
+        assert!(notes.contains(want), "{line}: {notes}");
+    }
+    assert_eq!(notes("pool items shards"), "");
+}

@@ -12,6 +12,7 @@ pub(crate) mod member;
 pub(crate) mod page;
 pub(crate) mod policy;
 pub(crate) mod pool;
+pub(crate) mod pool_explanation;
 mod pool_health;
 mod proto;
 pub(crate) mod read;

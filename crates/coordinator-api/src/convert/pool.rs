@@ -3,8 +3,8 @@
 use quorate_api::v1;
 use quorate_api::v1::pool_item::State;
 use quorate_coordinator::{
-    POOL_KIND, POOL_WEIGHT_MAX, POOL_WORKER_KIND, PoolChange, PoolItem, PoolView, STRICT_CAPACITY, Session,
-    check_pool_item,
+    Assignment, POOL_KIND, POOL_WEIGHT_MAX, POOL_WORKER_KIND, PoolChange, PoolItem, PoolView,
+    STRICT_CAPACITY, Session, WorkItemId, WorkState, check_pool_item,
 };
 use quorate_machine::{CheckedTxn, Command};
 use quorate_state::truncated;
@@ -178,37 +178,52 @@ fn info(pool: &PoolView) -> v1::PoolInfo {
     }
 }
 
+/// The live worker that holds an item.
+pub(super) struct Owner {
+    pub(super) session: Session,
+    pub(super) run: Assignment,
+}
+
+pub(super) fn owner_of(pool: &PoolView, work: WorkItemId, item: &WorkState) -> Option<Owner> {
+    let id = item.holder?;
+    Some(Owner {
+        session: pool.session(pool.worker(id)?.session?)?,
+        run: pool.assignment(id, work)?,
+    })
+}
+
+pub(super) fn state_of(item: &WorkState, owner: Option<&Owner>) -> State {
+    match owner {
+        _ if item.is_set_aside() => State::SetAside,
+        None if item.holder.is_none() => State::Waiting,
+        Some(owner) if !owner.run.is_pending(owner.session.epoch) => State::Ready,
+        Some(owner) if !owner.run.release => State::Loading,
+        _ => State::Stopping,
+    }
+}
+
+pub(super) fn last_error(item: &WorkState) -> String {
+    match &item.copy_failures {
+        Some(copies) if item.failures == 0 && !copies.why.is_empty() => {
+            format!("a copy failed: {}", copies.why)
+        }
+        _ => item.failure.clone(),
+    }
+}
+
 pub(crate) fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
     let work = pool.work_of(&item.key);
     let stored = work.and_then(|work| pool.work_state(work)).unwrap_or_default();
-    let owner = work.zip(stored.holder).and_then(|(work, id)| {
+    let owner = work.and_then(|work| owner_of(pool, work, &stored));
+    let state = state_of(&stored, owner.as_ref());
+    let owner = owner.and_then(|Owner { session, run }| {
         Some((
-            pool.session(pool.worker(id)?.session?)?,
-            pool.assignment(id, work)?,
-        ))
-    });
-    let state = match &owner {
-        _ if stored.is_set_aside() => State::SetAside,
-        None if stored.holder.is_none() => State::Waiting,
-        Some((session, assignment)) if !assignment.is_pending(session.epoch) => State::Ready,
-        Some((_, assignment)) if !assignment.release => State::Loading,
-        _ => State::Stopping,
-    };
-    let owner = owner.and_then(|(session, assignment)| {
-        Some((
-            pool.token(&session, assignment.work)?,
+            pool.token(&session, run.work)?,
             session.worker.name,
             session.worker.address,
         ))
     });
     let (token, owner, address) = owner.unwrap_or_default();
-    let (waits_for, crashes) = (target::waits_for(pool, &stored), stored.crash_count());
-    let error = match stored.copy_failures {
-        Some(copies) if stored.failures == 0 && !copies.why.is_empty() => {
-            format!("a copy failed: {}", copies.why)
-        }
-        _ => stored.failure,
-    };
     v1::PoolItem {
         key: item.key,
         payload: item.payload.into(),
@@ -218,13 +233,13 @@ pub(crate) fn item(pool: &PoolView, item: PoolItem) -> v1::PoolItem {
         address,
         token,
         failures: stored.failures,
-        error,
+        error: last_error(&stored),
         deleted: stored.retired,
         value: work.map(|work| pool.item_value(work)).unwrap_or_default().into(),
         report_age_ms: None,
         target: stored.target.as_ref().map(target::to_proto),
-        waits_for: waits_for.unwrap_or_default(),
-        crashes,
+        waits_for: target::waits_for(pool, &stored).unwrap_or_default(),
+        crashes: stored.crash_count(),
         outdated: stored.outdated,
     }
 }
@@ -250,5 +265,6 @@ pub(crate) fn worker(pool: &PoolView, session: Session) -> v1::PoolWorkerInfo {
         weight: load.map_or(0, |load| load.weight),
         sick: faults.as_ref().is_some_and(|faults| faults.sick),
         error: faults.map(|faults| faults.why).unwrap_or_default(),
+        disconnected: false,
     }
 }

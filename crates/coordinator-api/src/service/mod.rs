@@ -82,7 +82,11 @@ pub fn start(
     let priorities = leader_priorities::LeaderPriorities(context.clone());
     let members = members::Members(context.clone());
     let paths = v1::paths_server::PathsServer::new(paths::Paths(Arc::clone(&crashes)));
-    let pool_health = pool_health::PoolHealth(context.clone());
+    let pool_health = pool_health::PoolHealth {
+        context: context.clone(),
+        registry: Arc::clone(&registry),
+    };
+    let pool_listings = Arc::new(pool_health.clone());
     let pool_items = pool_items::PoolItems(context.clone());
     let pools = pools::Pools {
         reports,
@@ -140,6 +144,7 @@ pub fn start(
     ));
     Services {
         routes: access::add_checks(router, authorizer).into(),
+        pool_listings,
         session_stream_lookup: Box::new(move |session| registry.has_stream(LeaseId(session))),
     }
 }

@@ -6,6 +6,7 @@ use quorate_api::v1;
 use quorate_coordinator::{CoordinatorReply, POOL_WORKER_KIND, PoolChange, PoolView, WorkCommand, WorkReply};
 use quorate_host::Connection;
 use quorate_machine::Reply;
+use quorate_server::Viewer;
 use quorate_server::status_message::millis;
 use quorate_state::truncated;
 use tokio::time::Instant;
@@ -136,12 +137,18 @@ impl v1::pools_server::Pools for Pools {
             .require_pool_user(&request, &request.get_ref().pool)
             .await?;
         let deadline = deadline::for_call(request.metadata());
+        let is_viewer = request.extensions().get::<Viewer>().is_some();
         let query = request.into_inner();
         query.check().map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
         let mut page = query.response(&image).map_err(status::rejected)?;
         if let Some(pool) = image.pool(&query.pool) {
             self.add_report_ages(&pool, &mut page.items);
+        }
+        if is_viewer {
+            for item in &mut page.items {
+                (item.payload, item.value) = Default::default();
+            }
         }
         Ok(Response::new(page))
     }
@@ -153,7 +160,18 @@ impl v1::pools_server::Pools for Pools {
         self.context
             .require_pool_user(&request, &request.get_ref().pool)
             .await?;
-        self.context.read(request).await
+        let deadline = deadline::for_call(request.metadata());
+        let query = request.into_inner();
+        query.check().map_err(status::malformed)?;
+        let image = self.context.image(deadline).await?;
+        let mut page = query.response(&image).map_err(status::rejected)?;
+        if let Some(pool) = image.pool(&query.pool) {
+            for worker in &mut page.workers {
+                let session = pool.session_of(POOL_WORKER_KIND, &worker.name);
+                worker.disconnected = session.is_some_and(|session| !self.registry.has_stream(session.id));
+            }
+        }
+        Ok(Response::new(page))
     }
 
     async fn drain_pool_worker(

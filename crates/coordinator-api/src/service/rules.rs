@@ -36,7 +36,7 @@ const RULES: &[(Rule, &[(&str, &str)])] = &[
     (
         Rule::Pool(Work),
         &[
-            ("PoolHealth", "ListPoolHealth ListPoolItemHealth"),
+            ("PoolHealth", "ListPoolHealth ListPoolItemHealth ExplainPoolItems"),
             ("PoolPolicies", "GetPoolPolicy ListPoolStandbys"),
             ("PoolRoutes", "WatchRoutes"),
             ("Pools", "JoinPool ListPools ListPoolItems ListPoolWorkers"),

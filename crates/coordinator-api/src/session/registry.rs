@@ -23,6 +23,7 @@ use tonic::Status;
 
 use super::pending_updates::{PendingUpdates, RecentHistory, Subscription};
 use super::probes::{Prober, Probes, serve_planner};
+use crate::run_history::RunHistory;
 
 /// Keepalives are processed in batches at this interval, so that one ReadIndex round covers many of them,
 /// which saves CPU. A request that follows a keepalive on the same stream waits as well.
@@ -40,6 +41,7 @@ pub(crate) struct StreamRegistry {
     pub(super) update_permits: Arc<Semaphore>,
     started: Instant,
     pub(super) log: Arc<RequestLog>,
+    pub(crate) run_history: RunHistory,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +78,7 @@ impl StreamRegistry {
             update_permits: Arc::new(Semaphore::new(CONCURRENT_UPDATES_MAX)),
             started: Instant::now(),
             log,
+            run_history: RunHistory::default(),
         }
     }
 
@@ -200,6 +203,8 @@ impl StreamRegistry {
             };
             // Only the leader has session streams.
             watcher.set_background();
+            let began_at = replica.planning_time(&image_now);
+            self.run_history.begin(began_at.unwrap_or(image_now.log_time()));
             let (now, history) = (image_now.revision(), recent_history(&image_now).await);
             self.pending_updates.begin(image_now, now, history);
             // Catch sessions that ended before the watch started.
@@ -235,6 +240,7 @@ impl StreamRegistry {
         let mut updates = Vec::new();
         loop {
             log_health(&image, &set.changes, &self.log);
+            self.run_history.record(&set.changes, image.log_time());
             for change in &set.changes {
                 if let Some(session) = ended_session(change) {
                     self.end_stream(session);

@@ -9,6 +9,7 @@ mod metadata;
 pub(crate) mod pools;
 pub(crate) mod relisted;
 mod routes;
+pub(crate) mod runs;
 mod sessions;
 mod targets;
 pub(crate) mod transitions;

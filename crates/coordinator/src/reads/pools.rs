@@ -205,6 +205,18 @@ impl PoolView {
         page.collect(items.map(|item| (ITEMS.key(&item.key), item)))
     }
 
+    /// Lists what `select` returns for the keys of [`Self::items`]. A page reads only a bounded number of them.
+    pub fn select_items<T>(
+        &self,
+        page: &PageRequest,
+        select: impl Fn(String) -> Option<T>,
+    ) -> Result<Page<T>, Rejection> {
+        let after = page.after(&ITEMS.table_prefix())?;
+        let after = after.as_ref().map(|key| String::from_utf8_lossy(&key[1..]));
+        let keys = name::scan(&self.metadata.rows, "", after.as_deref());
+        page.collect_filtered(keys.map(|key| (ITEMS.key(&key), select(key))))
+    }
+
     /// The items that a session has reported as ready, each with its token.
     pub fn ready_runs<'a>(
         &'a self,

@@ -25,7 +25,7 @@ pub(super) struct BuiltInKeys(ArcSwap<Vec<Arc<SecretKeys>>>);
 struct SecretKeys {
     key: hmac::Key,
     /// The MAC of each login's password. Verifying a MAC takes constant time.
-    passwords: [(BuiltInLogin, hmac::Tag); 2],
+    passwords: [(BuiltInLogin, hmac::Tag); BuiltInLogin::ALL.len()],
 }
 
 /// A login, and the secret with which its caller has proved it.

@@ -151,7 +151,8 @@ impl AuthGuard {
     }
 
     /// The state machine knows only stored users, so a write is logged as one of root, with a login that never gets old.
-    /// That user exists whenever authentication is on. The worker never gets to write.
+    /// That user exists whenever authentication is on. The other logins never get to write a key, and the server limits
+    /// their other methods.
     pub(super) fn authorize_built_in(
         &self,
         login: BuiltInLogin,
@@ -159,12 +160,8 @@ impl AuthGuard {
     ) -> Result<KvCaller, Denied> {
         let user = match (login, need) {
             (BuiltInLogin::Operator, _) => KV_ROOT,
-            (BuiltInLogin::Worker, KvRequirement::Authenticated | KvRequirement::Txn(_))
-                if self.admits_worker =>
-            {
-                login.name()
-            }
-            (BuiltInLogin::Worker, _) => return Err(Denied::NotPermitted(KvAuthError::PermissionDenied)),
+            (_, KvRequirement::Authenticated | KvRequirement::Txn(_)) if self.admits_worker => login.name(),
+            _ => return Err(Denied::NotPermitted(KvAuthError::PermissionDenied)),
         };
         Ok(KvCaller {
             user: user.to_owned(),

@@ -47,7 +47,7 @@ mod tests {
         let mut guard = AuthGuard::new();
         guard.built_in_keys.replace(&secrets);
         guard.is_closed = true;
-        let [first, second] = BuiltInLogin::ALL.map(|login| {
+        let [first, second] = [BuiltInLogin::Worker, BuiltInLogin::Operator].map(|login| {
             let password = secrets.first().password(login.name());
             let proof = guard.built_in_keys.verify_password(login.name(), &password);
             Credentials {

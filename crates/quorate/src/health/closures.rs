@@ -2,6 +2,7 @@
 //!
 //! Closures are timed by the system's clock, because a test's paused Tokio clock stands still while one runs.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,10 @@ use tokio::sync::{Notify, SetOnce};
 pub(crate) const BUDGET_DEFAULT: Duration = Duration::from_secs(10);
 /// As good as no budget, and safe to add to an instant.
 pub(crate) const BUDGET_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+/// A shorter run is not named as the cause of another call's wait.
+const SLOW_FROM: Duration = Duration::from_millis(1);
+const SLOW_RUNS_MAX: usize = 256;
 
 /// The call or leader task that runs a transaction.
 pub(crate) struct Origin {
@@ -59,6 +64,8 @@ struct State {
     running: Option<Arc<ClosureRun>>,
     /// The total time of the closures that have returned.
     finished: Duration,
+    /// The latest slow runs with their durations, the oldest first.
+    slow: VecDeque<(Arc<ClosureRun>, Duration)>,
 }
 
 impl Closures {
@@ -73,8 +80,26 @@ impl Closures {
         let result = closure();
         let mut state = self.state();
         state.running = None;
-        state.finished += run.started.elapsed();
+        let took = run.started.elapsed();
+        state.finished += took;
+        if took >= SLOW_FROM {
+            if state.slow.len() == SLOW_RUNS_MAX {
+                state.slow.pop_front();
+            }
+            state.slow.push_back((Arc::clone(run), took));
+        }
         result
+    }
+
+    /// The origin of the longest slow run that has ended after `time`, or still runs.
+    pub(crate) fn slowest_since(&self, time: Instant) -> Option<Arc<Origin>> {
+        let state = self.state();
+        let ended = state.slow.iter().rev().map(|(run, took)| (run, *took));
+        let ended = ended.take_while(|(run, took)| run.started + *took > time);
+        let running = state.running.iter().map(|run| (run, run.started.elapsed()));
+        let slow = ended.chain(running).filter(|(_, took)| *took >= SLOW_FROM);
+        slow.max_by_key(|(_, took)| *took)
+            .map(|(run, _)| Arc::clone(&run.origin))
     }
 
     pub(crate) fn running(&self) -> Option<Arc<ClosureRun>> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use prost::Message;
+use quorate_host::request::{Fact, note};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -48,6 +49,12 @@ impl Call {
     #[must_use]
     pub fn leader(&self) -> &LeaderGuard {
         &self.leader
+    }
+
+    /// Names what the call is about, such as a key, in the log's lines for a slow or audited request. Call it from the
+    /// handler's own task, and never with a secret.
+    pub fn set_subject(&self, subject: &str) {
+        note(Fact::Subject(subject));
     }
 
     /// Runs `body` as [`LeaderGuard::transact`] does, and returns its response, which the handler must return as it is.

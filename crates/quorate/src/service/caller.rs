@@ -10,7 +10,7 @@ use tonic::{Request, Status};
 pub struct Caller {
     /// The etcd user of its token or certificate, or the name of its built-in login; `None` if the client
     /// has not logged in, which only an open port or a [public service](crate::Builder::public_leader_service) allows.
-    /// Of the built-in logins, `quorate-operator` has the role `root`, and `quorate-worker` has none.
+    /// Of the built-in logins, `quorate-operator` has the role `root`, and the others have none.
     pub user: Option<String>,
     /// That user's roles when the call was admitted. A stream ends if the user loses one of them.
     pub roles: Vec<String>,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use http::{Request, Response};
 use quorate_coordinator_api::{Authorizer, call_deadline, redirect, revocable, unauthorized, unavailable};
 use quorate_etcd::Right;
+use quorate_host::request::Phase;
 use quorate_host::{BoxFuture, Connection};
 use quorate_replica::Unavailable;
 use quorate_server::FromProgram;
@@ -17,12 +18,14 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::service::{AxumBody, Routes};
 use tonic::{Code, Status};
+use tracing::{Instrument, Span};
 
 use super::call::{Call, CallState};
 use super::caller::Caller;
 use super::handler::{self, UserService};
 use super::request_bytes;
 use super::responses::{Committed, Slot, SlotLocks};
+use super::span::{self, SetTraceParent};
 use crate::auth::{EtcdAuthorizer, auth_error};
 use crate::health::problem::{Kind, Problem};
 use crate::leader_guard::{LeaderContext, LeaderGuard};
@@ -36,6 +39,7 @@ pub(crate) struct Gate {
     request_bytes_max: usize,
     program: Handle,
     slots: SlotLocks,
+    set_trace_parent: Option<SetTraceParent>,
     /// Whether a caller without a token is admitted.
     is_public: bool,
 }
@@ -58,6 +62,7 @@ impl Gate {
         authorizer: Arc<EtcdAuthorizer>,
         program: Handle,
         request_bytes_max: usize,
+        set_trace_parent: Option<SetTraceParent>,
     ) -> Self {
         Self {
             context,
@@ -65,6 +70,7 @@ impl Gate {
             request_bytes_max,
             program,
             slots: SlotLocks::default(),
+            set_trace_parent,
             is_public: false,
         }
     }
@@ -98,7 +104,8 @@ impl Gate {
         let gate = self.clone();
         let gated = tower::service_fn(move |request: Request<AxumBody>| {
             let (health, uri) = (Arc::clone(&gate.context.store.health), request.uri().clone());
-            let served = serve(gate.clone(), request.map(Body::new));
+            let span = span::of_request(&request, gate.set_trace_parent.as_ref());
+            let served = serve(gate.clone(), request.map(Body::new)).instrument(span);
             async move {
                 let response = served.await.unwrap_or_else(handler::error_response);
                 if let Some(status) = Status::from_header_map(response.headers())
@@ -117,6 +124,7 @@ impl Gate {
     }
 
     async fn serve(self, service: UserService, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let admission = Phase::Admission.begin();
         let (mut head, body) = request.into_parts();
         let metadata = MetadataMap::from_headers(head.headers.clone());
         let deadline = call_deadline(&metadata);
@@ -150,6 +158,7 @@ impl Gate {
                 };
                 // A handler can read requests in a task of its own, while its client reads no responses.
                 let body = revocable::request(body, revocation());
+                Span::current().record("user", caller.user.as_deref());
                 head.extensions.insert(caller);
                 let state = CallState::new(slot.clone(), stored_value);
                 head.extensions.insert(Call {
@@ -158,12 +167,13 @@ impl Gate {
                     state: Arc::downgrade(&state),
                 });
                 let request = Request::from_parts(head, body);
-                let response = handler::run(&self.program, service, request, leader.clone()).await?;
+                let response =
+                    handler::run(&self.program, service, request, leader.clone(), admission).await?;
                 // After an error, a client reports that the outcome of its earlier attempts is unknown.
                 if let Some(slot) = &slot
                     && !response.headers().contains_key(Status::GRPC_STATUS)
                 {
-                    Box::pin(slot.fence_earlier_attempts(&leader)).await?;
+                    Box::pin(Phase::Commit.around(slot.fence_earlier_attempts(&leader))).await?;
                 }
                 Ok(match handler::is_stream(&response) {
                     true => response.map(|body| revocable::response(body, revocation())),
@@ -179,6 +189,7 @@ impl Gate {
         service: UserService,
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
+        let admission = Phase::Admission.begin();
         let (mut head, body) = request.into_parts();
         if head.extensions.get::<FromProgram>().is_none() {
             return Err(Status::permission_denied(
@@ -196,7 +207,14 @@ impl Gate {
         let health = Arc::clone(&self.context.store.health);
         let (body, _reservation) = request_bytes::limit(body, health, self.request_bytes_max);
         head.extensions.insert((leader.clone(), deadline));
-        handler::run(&self.program, service, Request::from_parts(head, body), leader).await
+        handler::run(
+            &self.program,
+            service,
+            Request::from_parts(head, body),
+            leader,
+            admission,
+        )
+        .await
     }
 
     async fn admit(
@@ -238,7 +256,7 @@ impl Gate {
             };
             let caller = self.caller(head, metadata, &snapshot)?;
             drop(snapshot);
-            let has_views = leader.wait_for_views().await.is_ok();
+            let has_views = Phase::Views.around(leader.wait_for_views()).await.is_ok();
             match leader.store().permission(Some(leader.term())).await {
                 Ok(()) if has_views && leader.is_valid() => {
                     return Ok(Admission::Run {

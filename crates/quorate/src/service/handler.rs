@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use quorate_host::request::inherit;
+use quorate_host::request::{OpenPhase, Phase, inherit};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -19,9 +19,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
-use tracing::{Instrument, Span};
+use tracing::Instrument;
 
-use super::caller::Caller;
 use super::responses::COMMITTED;
 use crate::cancellation::Cancellation;
 use crate::leader_guard::LeaderGuard;
@@ -36,17 +35,17 @@ const GRACE_AFTER_TERM: Duration = Duration::from_millis(100);
 /// A unary response is one message and the trailers.
 const UNARY_FRAMES: usize = 2;
 
+/// The `admission` lasts until the program's runtime starts the handler.
 pub(super) async fn run(
     program: &Handle,
     service: UserService,
     request: Request<Body>,
     leader: LeaderGuard,
+    admission: Option<OpenPhase>,
 ) -> Result<Response<Body>, Status> {
     let (cancellation, _ends_with_the_call) = Cancellation::new();
-    let span = span_of(&request);
-    let handler = cancellation.run(Box::pin(
-        inherit(respond(service, request, leader.clone())).instrument(span),
-    ));
+    let responding = respond(service, request, leader.clone(), admission);
+    let handler = cancellation.run(Box::pin(inherit(responding).in_current_span()));
     let handler = program.spawn(within_term(leader.clone(), handler));
     // The term is watched here too, because the program's runtime may be blocked.
     let handled = tokio::select! {
@@ -66,20 +65,6 @@ pub(super) fn is_stream(response: &Response<Body>) -> bool {
     response.headers().contains_key(STREAM_TERM)
 }
 
-/// The handler's own log lines carry this. It has the highest level, so that a filter for warnings keeps it.
-fn span_of(request: &Request<Body>) -> Span {
-    let caller = request.extensions().get::<Caller>();
-    tracing::error_span!(
-        "request",
-        method = request.uri().path(),
-        client = caller
-            .and_then(|caller| caller.address)
-            .map(tracing::field::display),
-        user = caller.and_then(|caller| caller.user.as_deref()),
-        traceparent = quorate_server::traceparent(request.headers()),
-    )
-}
-
 /// Waits until a closure of this call is stuck, so that its handler cannot respond. The error is final, because a
 /// resent call would block the next leader too.
 async fn stuck(leader: LeaderGuard) -> Status {
@@ -96,7 +81,14 @@ async fn within_term<F: Future>(leader: LeaderGuard, future: F) -> Option<F::Out
     }
 }
 
-async fn respond(service: UserService, request: Request<Body>, leader: LeaderGuard) -> Response<Body> {
+async fn respond(
+    service: UserService,
+    request: Request<Body>,
+    leader: LeaderGuard,
+    admission: Option<OpenPhase>,
+) -> Response<Body> {
+    drop(admission);
+    let _handler = Phase::Handler.begin();
     let Ok(response) = service.oneshot(request).await;
     let (mut head, mut body) = response.into_parts();
     if head.headers.contains_key(Status::GRPC_STATUS) {

@@ -10,3 +10,4 @@ pub(crate) mod gate;
 pub(crate) mod handler;
 mod request_bytes;
 pub(crate) mod responses;
+pub(crate) mod span;

@@ -33,6 +33,7 @@ pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const NEW_SECRET: &str = "fedcba9876543210fedcba9876543210";
 pub(crate) const WORKER: &str = "quorate-worker";
 pub(crate) const OPERATOR: &str = "quorate-operator";
+pub(crate) const VIEWER: &str = "quorate-viewer";
 
 pub(crate) fn secret_file(secrets: &str) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
@@ -45,7 +46,7 @@ pub(crate) fn on_network(builder: Builder, client_address: &str) -> Builder {
     builder.listen_clients([client_address.to_owned(), "0.0.0.0:0".to_owned()])
 }
 
-fn password(secret: &str, name: &str) -> String {
+pub(crate) fn password(secret: &str, name: &str) -> String {
     Secrets::parse(secret, "").unwrap().first().password(name)
 }
 
@@ -60,7 +61,7 @@ pub(crate) async fn built_in_token(channel: Channel, name: &str) -> String {
     authenticate(channel, name, password(SECRET, name)).await.unwrap()
 }
 
-fn built_in_client(cluster: &Cluster, name: &str) -> Client {
+pub(crate) fn built_in_client(cluster: &Cluster, name: &str) -> Client {
     client_as(cluster, name, &password(SECRET, name))
 }
 
@@ -76,7 +77,7 @@ async fn start_replica(
     cluster.insert_replica(number, coordinator);
 }
 
-async fn start(size: usize, configure: impl Fn(Builder) -> Builder) -> Cluster {
+pub(crate) async fn start(size: usize, configure: impl Fn(Builder) -> Builder) -> Cluster {
     let mut cluster = Cluster::unstarted(size).await;
     for number in 0..size {
         start_replica(&mut cluster, number, SECRET, &configure).await;

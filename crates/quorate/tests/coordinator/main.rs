@@ -44,5 +44,6 @@ mod standbys;
 mod timestamps;
 mod tls;
 mod unequal_settings;
+mod viewer;
 mod watch;
 mod writes;

@@ -74,6 +74,9 @@ async fn in_a_closed_cluster_the_programs_service_needs_a_login_and_sees_it() {
         let response = echo::call(client.leader_channel(), String::new()).await;
         assert_eq!(response.unwrap(), format!("Some({name:?})"));
     }
+    let viewer = built_in_client(&cluster, &secret, "quorate-viewer");
+    let denial = echo::call(viewer.leader_channel(), String::new()).await;
+    assert!(denial.unwrap_err().message().contains("may only read"));
 }
 
 #[tokio::test]

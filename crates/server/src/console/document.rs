@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::collect::ClusterReports;
 use super::history::Sample;
 use super::link::console_url;
-use super::{elected_roles, pools, warnings, workers};
+use super::pools::Pools;
+use super::{elected_roles, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
 /// `image` is this replica's state, or `None` before the replica has joined and after a fatal error.
@@ -23,6 +24,8 @@ pub(super) fn build(
     let leaders_report = leader.and_then(|leader| collected.report(leader));
     let disconnected = leaders_report.map(|report| report.disconnected_sessions.as_slice());
     let alarms = image.map(StateImage::kv_alarms).unwrap_or_default();
+    let pools = image.map(Pools::of);
+    let warnings = warnings::find(collected, &alarms, image.zip(pools.as_ref()), now_ms);
     let members = cluster.replicas.iter();
     let members: Vec<Value> = members
         .map(|replica| member(collected, replica, now_ms))
@@ -37,12 +40,13 @@ pub(super) fn build(
         "working_voters": cluster.working_voters(),
         "majority": cluster.majority(),
         "names_hidden": hides_names,
-        "warnings": warnings::find(collected, &alarms, image, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
+        "warnings": warnings.iter().map(warnings::Warning::json).collect::<Vec<_>>(),
         "members": members,
         "leader_changes": leader_changes(cluster, &collected.leader_changes),
         "data": image.map(data),
         "workers": image.map(|image| workers::table(image, disconnected, hides_names)),
-        "pools": image.map(|image| pools::table(image, hides_names)),
+        "pools": pools.map(|pools| pools.table(hides_names)),
+        "disconnected_sessions": disconnected,
         "roles": image.map(|image| elected_roles::table(image, hides_names)),
     })
 }

@@ -9,9 +9,15 @@ use serde_json::{Value, json};
 const ROWS_MAX: usize = 50;
 
 pub(super) fn table(image: &StateImage, hides_names: bool) -> Value {
-    let roles = image.roles();
+    let mut roles = image.roles();
+    // A long list must not hide a vacant role.
+    roles.sort_by_key(|role| role.holder.is_some());
     let rows = roles.iter().take(ROWS_MAX).map(|role| row(role, hides_names));
-    json!({ "total": roles.len(), "rows": rows.collect::<Vec<_>>() })
+    json!({ "total": roles.len(), "vacant": count_vacant(&roles), "rows": rows.collect::<Vec<_>>() })
+}
+
+pub(super) fn count_vacant(roles: &[ElectedRole]) -> usize {
+    roles.iter().filter(|role| role.holder.is_none()).count()
 }
 
 fn row(role: &ElectedRole, hides_names: bool) -> Value {

@@ -9,6 +9,7 @@ mod document;
 mod elected_roles;
 mod history;
 mod link;
+mod pool_page;
 mod pools;
 pub(crate) mod report;
 mod table_sizes;
@@ -23,11 +24,12 @@ use quorate_replica::Replica;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use crate::environment::{Environment, SessionStreamLookup};
+use crate::environment::{Environment, PoolListings, SessionStreamLookup};
 use crate::limits::{CONSOLE_REFRESH_INTERVAL, CONSOLE_VIEWERS_MAX};
 use crate::metrics::MeteredRoutes;
 use collect::Collector;
 use history::{Counters, DurationBuckets, SAMPLE_INTERVAL};
+use pool_page::PoolPages;
 use report::Reporter;
 use table_sizes::TableSizes;
 
@@ -38,29 +40,51 @@ pub(crate) struct ConsoleSources {
     pub(crate) replica: Replica,
     pub(crate) routes: MeteredRoutes,
     pub(crate) session_stream_lookup: SessionStreamLookup,
+    pub(crate) pool_listings: Arc<dyn PoolListings>,
     pub(crate) environment: Arc<Environment>,
     /// The socket address of the HTTP port.
     pub(crate) listener: Option<String>,
 }
 
-/// A handle for fetching the console's document. Cheap to clone.
+/// A handle for fetching the console's documents. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Console {
-    viewers: Arc<Semaphore>,
+    pub(crate) documents: Documents,
+    pub(crate) pool_pages: Arc<PoolPages>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Documents {
+    readers: Arc<Semaphore>,
     refresh_requested: Arc<Notify>,
-    documents: watch::Receiver<Bytes>,
+    latest: watch::Receiver<Editions>,
+}
+
+/// One document, as each kind of reader gets it.
+#[derive(Default)]
+struct Editions {
+    for_anyone: Bytes,
+    for_viewer: Bytes,
 }
 
 impl Console {
     /// Returns the console and its task, which never ends. The task runs even without an HTTP port, because
     /// the peers' consoles need this replica's report.
     pub(crate) fn new(sources: ConsoleSources) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let (publish, documents) = watch::channel(Bytes::new());
+        let (publish, latest) = watch::channel(Editions::default());
         let refresh_requested = Arc::new(Notify::new());
         let console = Self {
-            viewers: Arc::new(Semaphore::new(CONSOLE_VIEWERS_MAX)),
-            refresh_requested: Arc::clone(&refresh_requested),
-            documents,
+            documents: Documents {
+                readers: Arc::new(Semaphore::new(CONSOLE_VIEWERS_MAX)),
+                refresh_requested: Arc::clone(&refresh_requested),
+                latest,
+            },
+            pool_pages: Arc::new(PoolPages {
+                replica: sources.replica.clone(),
+                listings: Arc::clone(&sources.pool_listings),
+                environment: Arc::clone(&sources.environment),
+                searching: tokio::sync::Mutex::default(),
+            }),
         };
         let (request_sender, request_receiver) = mpsc::channel(REPORT_QUEUE_CAPACITY);
         sources.replica.serve_reports(request_sender);
@@ -83,22 +107,24 @@ impl Console {
         };
         (console, Box::pin(task))
     }
+}
 
+impl Documents {
     /// Waits for the next document, so that a client cannot poll faster than documents are built.
-    pub(crate) async fn next_document(&self) -> Result<Bytes, &'static str> {
-        let _viewer = self
-            .viewers
+    pub(crate) async fn next(&self, is_viewer: bool) -> Result<Bytes, &'static str> {
+        let _reader = self
+            .readers
             .try_acquire()
             .map_err(|_| "too many consoles are open on this replica")?;
-        let mut documents = self.documents.clone();
-        documents.mark_unchanged();
+        let mut latest = self.latest.clone();
+        latest.mark_unchanged();
         self.refresh_requested.notify_one();
-        documents
-            .changed()
-            .await
-            .map_err(|_| "this replica is stopping")?;
-        let document = documents.borrow().clone();
-        Ok(document)
+        latest.changed().await.map_err(|_| "this replica is stopping")?;
+        let editions = latest.borrow();
+        Ok(match is_viewer {
+            true => editions.for_viewer.clone(),
+            false => editions.for_anyone.clone(),
+        })
     }
 }
 
@@ -145,7 +171,7 @@ async fn refresh(
     reporter: &Reporter<'_>,
     table_sizes: &TableSizes,
     refresh_requested: &Notify,
-    publish: &watch::Sender<Bytes>,
+    publish: &watch::Sender<Editions>,
 ) {
     let mut collector = Collector::default();
     loop {
@@ -155,11 +181,21 @@ async fn refresh(
         let collected = collector.collect(reporter).await;
         let image = sources.replica.stale_image().ok();
         let now_ms = sources.environment.clock.unix_ms();
-        // The console has no login, so it must not reveal names of workers, collections, tables or elected roles.
-        let hides_names = sources.environment.hides_names(image.as_ref());
-        let mut document = document::build(&collected, image, now_ms, hides_names);
-        document["tables"] = table_sizes.json(hides_names);
-        publish.send_replace(document.to_string().into());
+        let edition = |hides_names| {
+            let mut document = document::build(&collected, image.clone(), now_ms, hides_names);
+            document["tables"] = table_sizes.json(hides_names);
+            document["has_login"] = sources.environment.logins.is_some().into();
+            Bytes::from(document.to_string())
+        };
+        let for_viewer = edition(false);
+        let for_anyone = match sources.environment.hides_names(image.as_ref()) {
+            true => edition(true),
+            false => for_viewer.clone(),
+        };
+        publish.send_replace(Editions {
+            for_anyone,
+            for_viewer,
+        });
         sleep_until(next).await;
     }
 }
@@ -171,27 +207,29 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn viewers_share_the_next_document_and_their_number_is_bounded() {
-        let (publish, documents) = watch::channel(Bytes::from_static(b"old"));
-        let console = Console {
-            viewers: Arc::new(Semaphore::new(2)),
+    async fn readers_share_the_next_document_and_their_number_is_bounded() {
+        let (publish, latest) = watch::channel(Editions::default());
+        let documents = Documents {
+            readers: Arc::new(Semaphore::new(2)),
             refresh_requested: Arc::default(),
-            documents,
+            latest,
         };
-        let mut both = Box::pin(future::join(console.next_document(), console.next_document()));
-        assert!((&mut both).now_or_never().is_none(), "both viewers wait");
-        assert!(console.refresh_requested.notified().now_or_never().is_some());
-        assert!(console.next_document().await.unwrap_err().contains("too many"));
+        let mut both = Box::pin(future::join(documents.next(false), documents.next(true)));
+        assert!((&mut both).now_or_never().is_none(), "both readers wait");
+        assert!(documents.refresh_requested.notified().now_or_never().is_some());
+        assert!(documents.next(false).await.unwrap_err().contains("too many"));
 
-        let new = Bytes::from_static(b"new");
-        publish.send_replace(new.clone());
-        assert_eq!(both.await, (Ok(new.clone()), Ok(new)));
+        publish.send_replace(Editions {
+            for_anyone: "nameless".into(),
+            for_viewer: "named".into(),
+        });
+        assert_eq!(both.await, (Ok("nameless".into()), Ok("named".into())));
 
         assert!(
-            console.next_document().now_or_never().is_none(),
-            "a viewer waits for a new document"
+            documents.next(false).now_or_never().is_none(),
+            "a reader waits for a new document"
         );
         drop(publish);
-        assert!(console.next_document().await.unwrap_err().contains("stopping"));
+        assert!(documents.next(false).await.unwrap_err().contains("stopping"));
     }
 }

@@ -1,22 +1,42 @@
-//! The web console's table of pools.
+//! The web console's table of pools, and their totals.
 
+use quorate_coordinator::{PoolSummary, PoolView};
 use quorate_machine::StateImage;
 use serde_json::{Value, json};
 
-const ROWS_MAX: usize = 50;
+/// Every pool of one state, with its counts. The limit on the number of pools bounds the table.
+pub(super) struct Pools(Vec<(PoolView, PoolSummary)>);
 
-pub(super) fn table(image: &StateImage, hides_names: bool) -> Value {
-    let rows = image.pools().take(ROWS_MAX).map(|pool| {
-        let summary = pool.summary();
+impl Pools {
+    pub(super) fn of(image: &StateImage) -> Self {
+        let with_summary = |pool: PoolView| {
+            let summary = pool.summary();
+            (pool, summary)
+        };
+        Self(image.pools().map(with_summary).collect())
+    }
+
+    pub(super) fn sum(&self, count: fn(&PoolSummary) -> u64) -> u64 {
+        self.0.iter().map(|(_, summary)| count(summary)).sum()
+    }
+
+    pub(super) fn table(&self, hides_names: bool) -> Value {
+        let rows = self.0.iter().map(|(pool, summary)| {
+            json!({
+                "name": (!hides_names).then(|| pool.name()),
+                "items": summary.items,
+                "waiting": summary.waiting,
+                "set_aside": summary.set_aside,
+                "standbys": summary.standbys,
+                "workers": summary.workers,
+                "sick_workers": summary.sick_workers,
+            })
+        });
         json!({
-            "name": (!hides_names).then(|| pool.name()),
-            "items": summary.items,
-            "waiting": summary.waiting,
-            "set_aside": summary.set_aside,
-            "standbys": summary.standbys,
-            "workers": summary.workers,
-            "sick_workers": summary.sick_workers,
+            "total": self.0.len(),
+            "items": self.sum(|pool| pool.items),
+            "waiting": self.sum(|pool| pool.waiting),
+            "rows": rows.collect::<Vec<_>>(),
         })
-    });
-    json!({ "total": image.pools().count(), "rows": rows.collect::<Vec<_>>() })
+    }
 }

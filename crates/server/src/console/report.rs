@@ -29,7 +29,7 @@ pub(super) struct Report {
     pub(super) samples: Vec<Sample>,
     #[prost(message, repeated, tag = "6")]
     pub(super) leader_changes: Vec<v1::LeaderChange>,
-    /// The ids of the displayed worker sessions that have no open stream. Only the leader reports them.
+    /// The ids of the displayed sessions, and of those in pools, that have no open stream. Only the leader reports them.
     #[prost(uint64, repeated, tag = "7")]
     pub(super) disconnected_sessions: Vec<u64>,
     /// The state of the embedding program, opaque here.
@@ -68,13 +68,18 @@ impl Reporter<'_> {
         let (status, space) = (self.replica.status(), self.replica.kv_space());
         let image = self.replica.stale_image().ok();
         let program = Some(image.as_ref().map(&self.program.report).unwrap_or_default());
-        let sessions = image
-            .filter(|_| status.leadership.is_me)
-            .map(|image| workers::listed_sessions(&image))
-            .unwrap_or_default();
-        let disconnected = sessions
-            .iter()
-            .filter(|session| !(self.session_stream_lookup)(session.id.0));
+        let mut sessions = Vec::new();
+        if let Some(image) = image.filter(|_| status.leadership.is_me) {
+            sessions.extend(
+                workers::listed_sessions(&image)
+                    .iter()
+                    .map(|session| session.id.0),
+            );
+            for pool in image.pools() {
+                sessions.extend(pool.workers().filter_map(|worker| Some(worker.session?.0)));
+            }
+        }
+        sessions.retain(|session| !(self.session_stream_lookup)(*session));
         let history = self.history();
         Report {
             status: status_message::status(&status),
@@ -87,7 +92,7 @@ impl Reporter<'_> {
             console_listener: self.listener.unwrap_or_default().to_owned(),
             samples: history.samples(Instant::now()),
             leader_changes: history.leader_changes(),
-            disconnected_sessions: disconnected.map(|session| session.id.0).collect(),
+            disconnected_sessions: sessions,
             program,
         }
     }

@@ -6,6 +6,8 @@ use quorate_machine::StateImage;
 use serde_json::{Value, json};
 
 use super::collect::ClusterReports;
+use super::elected_roles::count_vacant;
+use super::pools::Pools;
 use super::report::Report;
 use crate::cluster_status::{Digests, MemberStatus};
 
@@ -60,7 +62,7 @@ impl Warnings {
 pub(super) fn find(
     collected: &ClusterReports,
     alarms: &[KvAlarm],
-    image: Option<&StateImage>,
+    state: Option<(&StateImage, &Pools)>,
     now_ms: u64,
 ) -> Vec<Warning> {
     let mut warnings = Warnings::default();
@@ -75,7 +77,8 @@ pub(super) fn find(
     }
     check_liveness_links(&mut warnings, collected);
     check_data(&mut warnings, collected, alarms);
-    if let Some(image) = image {
+    if let Some((image, pools)) = state {
+        check_pools_and_roles(&mut warnings, image, pools);
         check_workers(&mut warnings, image);
     }
     add_self_reported(&mut warnings, collected);
@@ -131,6 +134,38 @@ fn check_leader(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64
             "Look for restarts, a slow disk, CPU throttling or packet loss. On a slow network, choose a `profile` \
              with longer timeouts.",
         );
+    }
+}
+
+fn check_pools_and_roles(warnings: &mut Warnings, image: &StateImage, pools: &Pools) {
+    let counts = [
+        (
+            count_vacant(&image.roles()) as u64,
+            ["role is vacant", "roles are vacant"],
+            "No candidate is eligible, or the last holder's TTL has yet to pass. `quorate role list` shows the candidates.",
+        ),
+        (
+            pools.sum(|pool| pool.waiting),
+            ["item has no worker", "items have no worker"],
+            "Open the pool below to see why, or run `quorate pool pending`.",
+        ),
+        (
+            pools.sum(|pool| pool.set_aside),
+            [
+                "item is set aside because it keeps failing",
+                "items are set aside because they keep failing",
+            ],
+            "Open the pool below to see the errors. Fix the cause, and run `quorate pool retry POOL`.",
+        ),
+        (
+            pools.sum(|pool| pool.sick_workers),
+            ["worker of a pool is sick", "workers of pools are sick"],
+            "Such a worker fails items that others can run. Open the pool below to see its error.",
+        ),
+    ];
+    for (count, [one, several], action) in counts.into_iter().filter(|(count, ..)| *count > 0) {
+        let problem = if count == 1 { one } else { several };
+        warnings.add(Severity::Warning, format!("{count} {problem}"), action);
     }
 }
 

@@ -1,15 +1,17 @@
-//! The web console's routes: its files, which are compiled into the binary, and `/console.json`.
+//! The web console's routes: its files, which are compiled into the binary, `/console.json` for the cluster, and
+//! `/pool.json` for one pool.
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::header::{
     CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use hyper::body::Bytes;
 
+use crate::access::Viewer;
 use crate::console::Console;
 
 /// The Content-Security-Policy. Nothing is loaded from elsewhere or inline. Trusted Types make the browser
@@ -41,16 +43,23 @@ const ASSETS: &[(&str, &str, &str)] = &[
     asset!("main.js", SCRIPT),
     asset!("dom.js", SCRIPT),
     asset!("format.js", SCRIPT),
+    asset!("frame.js", SCRIPT),
+    asset!("load.js", SCRIPT),
     asset!("overview.js", SCRIPT),
     asset!("members.js", SCRIPT),
     asset!("charts.js", SCRIPT),
+    asset!("pool.js", SCRIPT),
+    asset!("pools.js", SCRIPT),
+    asset!("roles.js", SCRIPT),
     asset!("tables.js", SCRIPT),
     asset!("timeline.js", SCRIPT),
     asset!("workers.js", SCRIPT),
 ];
 
 pub(super) fn router(console: Console) -> Router {
-    let mut router = Router::new().route("/console.json", get(document));
+    let mut router = Router::new()
+        .route("/console.json", get(document))
+        .route("/pool.json", get(pool));
     for &(path, content_type, text) in ASSETS {
         let asset = move || async move { with_close(response(StatusCode::OK, content_type, text.into())) };
         router = router.route(path, get(asset));
@@ -58,14 +67,21 @@ pub(super) fn router(console: Console) -> Router {
     router.with_state(console)
 }
 
-async fn document(State(console): State<Console>) -> Response {
-    match console.next_document().await {
+async fn document(State(console): State<Console>, viewer: Option<Extension<Viewer>>) -> Response {
+    let document = console.documents.next(viewer.is_some()).await;
+    json_response(document.map_err(|why| (StatusCode::SERVICE_UNAVAILABLE, why.to_owned())))
+}
+
+async fn pool(State(console): State<Console>, viewer: Option<Extension<Viewer>>, uri: Uri) -> Response {
+    let query = uri.query().unwrap_or_default();
+    let parameters = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+    json_response(console.pool_pages.document(viewer.is_some(), parameters).await)
+}
+
+fn json_response(document: Result<Bytes, (StatusCode, String)>) -> Response {
+    match document {
         Ok(document) => response(StatusCode::OK, "application/json", document),
-        Err(why) => with_close(response(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "text/plain; charset=utf-8",
-            why.into(),
-        )),
+        Err((code, why)) => with_close(response(code, "text/plain; charset=utf-8", why.into())),
     }
 }
 

@@ -6,17 +6,19 @@
 mod console;
 mod etcd_probes;
 mod gateway;
+mod login;
 mod status_json;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -25,8 +27,9 @@ use quorate_replica::{Fault, Readiness, Replica, run_blocking};
 use quorate_types::format_error_chain;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
 
-use crate::access;
+use crate::access::{self, Viewer};
 use crate::console::Console;
 use crate::environment::Environment;
 use crate::limits::{HTTP_CONNECTION_AGE_MAX, HTTP_HEADER_BYTES_MAX, HTTP_HEADER_TIMEOUT};
@@ -61,6 +64,8 @@ pub(crate) fn routers(
     let gateway = gateway_to(routes.clone());
     let denying_gateway = gateway_to(routes.failing_with(access::denial));
     let program_check = from_fn_with_state(Arc::clone(&environment), require_live_program);
+    let identify = from_fn_with_state(Arc::clone(&environment), login::identify);
+    let require_login = from_fn_with_state(Arc::clone(&environment), login::require);
     let state = Arc::new(HandlerState {
         replica: replica.clone(),
         routes,
@@ -72,7 +77,21 @@ pub(crate) fn routers(
         .with_state(Arc::clone(&state));
     let metrics: Router = Router::new()
         .route("/metrics", get(metrics_page))
+        .route_layer(identify.clone())
         .with_state(state);
+    let pages: Router = Router::new()
+        .route("/status.json", get(status_page))
+        .route(
+            "/login",
+            get(Redirect::to("./")).route_layer(require_login.clone()),
+        )
+        .with_state(replica.clone())
+        .merge(console::router(console));
+    // A firewall may show the client port to more hosts than the HTTP port.
+    let private_pages = pages
+        .clone()
+        .route_layer(require_login)
+        .route_layer(identify.clone());
     let client_port: Router = Router::new()
         .route("/livez", get(probe).route_layer(program_check.clone()))
         .route("/livez/{check}", get(probe))
@@ -85,16 +104,19 @@ pub(crate) fn routers(
         .route("/healthz", get(healthz).route_layer(program_check))
         .route("/readyz", get(readyz))
         .route("/readyz/{check}", get(probe))
-        .route("/status.json", get(status_page))
         .with_state(replica);
     let client_port = client_port.merge(shared_routes.clone()).fallback(client_port_404);
     Routers {
-        client_port: client_port.clone().merge(metrics.clone()).merge(gateway),
+        client_port: client_port
+            .clone()
+            .merge(metrics.clone())
+            .merge(private_pages)
+            .merge(gateway),
         workers_only: client_port.route("/metrics", get(denied)).merge(denying_gateway),
         http_port: http_port
             .merge(shared_routes)
             .merge(metrics)
-            .merge(console::router(console))
+            .merge(pages.route_layer(identify))
             .fallback(http_port_404),
     }
 }
@@ -107,7 +129,14 @@ pub(crate) async fn serve(stream: Stream, router: Router, abort: CancellationTok
         .header_read_timeout(HTTP_HEADER_TIMEOUT)
         .max_buf_size(HTTP_HEADER_BYTES_MAX)
         .auto_date_header(false);
-    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    let remote = stream.remote();
+    let service = router.map_request(move |mut request: Request<Incoming>| {
+        if let Some(remote) = remote {
+            request.extensions_mut().insert(remote);
+        }
+        request
+    });
+    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     tokio::select! {
         served = connection => if let Err(error) = served {
             tracing::debug!(%error, "a connection to the HTTP port broke");
@@ -184,12 +213,22 @@ async fn version(State(state): State<Arc<HandlerState>>) -> Response {
     )
 }
 
-async fn metrics_page(State(state): State<Arc<HandlerState>>, headers: HeaderMap) -> Response {
+async fn metrics_page(
+    State(state): State<Arc<HandlerState>>,
+    viewer: Option<Extension<Viewer>>,
+    headers: HeaderMap,
+) -> Response {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = accept.map_or(Format::OpenMetrics, Format::negotiate);
     // The page counts open files and unassigned work, and the HTTP port shares its thread with consensus.
-    let text =
-        run_blocking(|| format.convert(metrics::text(&state.replica, &state.routes, &state.environment)));
+    let text = run_blocking(|| {
+        format.convert(metrics::text(
+            &state.replica,
+            &state.routes,
+            &state.environment,
+            viewer.is_some(),
+        ))
+    });
     respond(StatusCode::OK, format.content_type(), text)
 }
 

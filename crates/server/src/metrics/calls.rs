@@ -14,7 +14,6 @@ use prost_reflect::DescriptorPool;
 use quorate_host::BoxFuture;
 use quorate_host::request::enter;
 use quorate_types::Histogram;
-use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::{Code, Status};
@@ -212,7 +211,6 @@ fn data_bytes(frame: &Frame<Bytes>) -> u64 {
 struct Call {
     method: Arc<Method>,
     record: Arc<RequestRecord>,
-    started: Instant,
     code: Code,
 }
 
@@ -222,7 +220,6 @@ impl Call {
         Self {
             method: Arc::clone(method),
             record,
-            started: Instant::now(),
             code: Code::Cancelled,
         }
     }
@@ -242,7 +239,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let took = self.started.elapsed();
+        let took = self.record.arrival.elapsed();
         self.record.on_end(took, self.code);
         let mut totals = self.method.totals();
         totals.handled[self.code as usize] += 1;

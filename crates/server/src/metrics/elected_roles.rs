@@ -4,8 +4,8 @@ use quorate_machine::StateImage;
 
 use super::family::{Family, Value};
 
-/// Metrics need no login, so `hides_names` leaves out the series that have names in their labels.
-pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 4] {
+/// `hides_names` leaves out the series that have names in their labels.
+pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 5] {
     let roles = image.roles();
     let (mut tokens, mut standbys) = (Vec::new(), Vec::new());
     for role in roles.iter().filter(|_| !hides_names) {
@@ -17,6 +17,9 @@ pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 4] {
         standbys.push((vec![label], Value::Gauge(role.standbys().len() as f64)));
     }
     let vacant = roles.iter().filter(|role| role.holder.is_none()).count();
+    let without_standby = roles
+        .iter()
+        .filter(|role| role.holder.is_some() && role.standbys().is_empty());
     [
         Family::gauge(
             "quorate_roles",
@@ -27,6 +30,11 @@ pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 4] {
             "quorate_roles_vacant",
             "Number of roles that have candidates but no holder",
             vacant as f64,
+        ),
+        Family::gauge(
+            "quorate_roles_without_standby",
+            "Number of roles that have a holder but no other eligible candidate",
+            without_standby.count() as f64,
         ),
         Family {
             name: "quorate_role_token",

@@ -19,7 +19,12 @@ use family::{Family, Value};
 pub(crate) use format::Format;
 
 /// The whole page, in the OpenMetrics text format.
-pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Environment) -> String {
+pub(crate) fn text(
+    replica: &Replica,
+    routes: &MeteredRoutes,
+    environment: &Environment,
+    is_viewer: bool,
+) -> String {
     let (status, etcd_version, flushes) = (
         replica.status(),
         environment.etcd_version,
@@ -29,7 +34,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     let mut program_text = String::new();
     if let Ok(image) = replica.stale_image() {
         program_text = (environment.program.metrics)(&image);
-        let hides_names = environment.hides_names(Some(&image));
+        let hides_names = !is_viewer && environment.hides_names(Some(&image));
         families.extend(elected_roles::families(&image, hides_names));
         families.extend(pools::families(&image, hides_names));
         families.push(worker_health::family(&image, hides_names));

@@ -12,7 +12,7 @@ struct Pools {
     hides_names: bool,
 }
 
-/// Metrics need no login, so with `hides_names` each family has one series for all work.
+/// With `hides_names`, each family has one series for all work.
 pub(super) fn families(image: &StateImage, hides_names: bool) -> [Family; 7] {
     let summaries = Vec::from_iter(image.pools().map(|pool| (pool.name().to_owned(), pool.summary())));
     let pools = Pools {

@@ -8,7 +8,7 @@ use super::family::{Family, Value};
 /// Bounds the number of series.
 const SERIES_MAX: usize = 100;
 
-/// Metrics need no login, so with `hides_names` the label of a worker is its id.
+/// With `hides_names`, the label of a worker is its id.
 pub(super) fn family(image: &StateImage, hides_names: bool) -> Family {
     let pools: Vec<_> = image.pools().collect();
     let in_pools = pools

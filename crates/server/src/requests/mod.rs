@@ -6,6 +6,7 @@ mod activity;
 mod expiries;
 mod log;
 mod methods;
+mod phases;
 mod rate_limit;
 mod record;
 mod subject;

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use http::{HeaderMap, Request};
 use parking_lot::{Mutex, MutexGuard};
-use quorate_host::request::{Fact, Record};
+use quorate_host::request::{Fact, Phase, Record};
 use quorate_host::{Connection, Encrypted};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::activity::{Client, Counts};
 use super::log::RequestLog;
 use super::methods::{ALARM, LOGIN, MethodTraits};
+use super::phases::PhaseTimes;
 use super::rate_limit::{AUDIT, Kind};
 use super::subject;
 use crate::remedy;
@@ -39,6 +41,7 @@ pub(crate) struct RequestRecord {
     address: Option<SocketAddr>,
     is_encrypted: bool,
     traceparent: Option<String>,
+    pub(crate) arrival: Instant,
     state: Mutex<State>,
 }
 
@@ -48,6 +51,10 @@ struct State {
     missing_permission: Option<String>,
     head: Vec<u8>,
     deletes_from: Vec<String>,
+    /// These three are only for the calls of an embedding program.
+    phases: Option<PhaseTimes>,
+    queued_behind: Option<String>,
+    subject: Option<String>,
     work: Work,
     /// What the client's counts still lack. A short call is counted once, at its end.
     uncounted: Counts,
@@ -86,6 +93,7 @@ impl RequestRecord {
                 .or_else(|| extensions.get().copied()),
             is_encrypted: extensions.get::<Encrypted>().is_some(),
             traceparent: traceparent(request.headers()).map(str::to_owned),
+            arrival: Instant::now(),
             state: Mutex::new(state),
         })
     }
@@ -139,6 +147,9 @@ impl RequestRecord {
         self.set_watches(&mut state, 0);
         if state.was_redirected {
             return;
+        }
+        if let Some(phases) = &mut state.phases {
+            phases.count_until_now();
         }
         let work = Work { took, ..state.work };
         let is_uncompressed = state.head.first() == Some(&0);
@@ -205,6 +216,8 @@ impl RequestRecord {
         if !self.log.limit.admit(kind) {
             return;
         }
+        let escaped = |text: &Option<String>| text.as_ref().map(|text| subject::text(text.as_bytes()));
+        let phase_ms = |phase| state.phases.as_ref().map(|phases| millis(phases.spent(phase)));
         // tracing needs a constant level and target.
         macro_rules! line {
             ($level:ident, $target:expr) => {
@@ -213,7 +226,7 @@ impl RequestRecord {
                     method = &*self.method.path,
                     client = self.address.map(tracing::field::display),
                     user = state.user.as_ref().map(|user| subject::text(user.as_bytes())),
-                    subject = Some(subject()).filter(|subject| !subject.is_empty()),
+                    subject = escaped(&state.subject).or_else(|| Some(subject())).filter(|subject| !subject.is_empty()),
                     needs = state.missing_permission,
                     remedy = state.remedy,
                     deletes_from = Some(state.deletes_from.join(" ")).filter(|keys| !keys.is_empty()),
@@ -222,6 +235,13 @@ impl RequestRecord {
                     took_ms = millis(work.took),
                     waited_ms = millis(work.took.saturating_sub(work.ran)),
                     ran_ms = millis(work.ran.min(work.took)),
+                    admission_ms = phase_ms(Phase::Admission),
+                    handler_ms = phase_ms(Phase::Handler),
+                    queue_ms = phase_ms(Phase::Queue),
+                    queued_behind = escaped(&state.queued_behind),
+                    closure_ms = phase_ms(Phase::Closure),
+                    commit_ms = phase_ms(Phase::Commit),
+                    views_ms = phase_ms(Phase::Views),
                     request_bytes = work.request_bytes,
                     response_bytes = work.response_bytes,
                     traceparent = self.traceparent,
@@ -256,6 +276,12 @@ impl RequestRecord {
         state.watches = Some((activity.add_watches(self.client(state), count), count));
     }
 
+    fn phases<'a>(&self, state: &'a mut State) -> &'a mut PhaseTimes {
+        state
+            .phases
+            .get_or_insert_with(|| PhaseTimes::since(self.arrival))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -273,6 +299,10 @@ impl Record for RequestRecord {
                 state.missing_permission = Some(Vec::from_iter(words).join(" "));
             }
             Fact::Ran(time) => state.work.ran += time,
+            Fact::Begins(phase) => self.phases(&mut state).begin(phase),
+            Fact::Ends(phase) => self.phases(&mut state).end(phase),
+            Fact::QueuedBehind(method) => state.queued_behind = Some(method.to_owned()),
+            Fact::Subject(subject) => state.subject = Some(subject.to_owned()),
             Fact::Writes => state.work.writes = true,
             Fact::DeletesFrom(key) if state.deletes_from.len() < DELETED_RANGES_MAX => {
                 state.deletes_from.push(subject::text(key))

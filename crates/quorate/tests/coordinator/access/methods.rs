@@ -3,7 +3,7 @@
 use self::Port::{Both, Operators};
 use self::User::{Anonymous, Manager, NoRole, Root, Worker};
 
-/// Each kind of user may do all that the earlier ones may, except for the last.
+/// Each kind of user may do all that the earlier ones may, except for the last two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {
     Anonymous,
@@ -14,8 +14,10 @@ pub(super) enum User {
     Manager,
     Root,
     BuiltInOperator,
-    /// The exception to that order: it may call what is served at [`Both`] ports.
+    /// It may call what is served at [`Both`] ports.
     BuiltInWorker,
+    /// It may call [`VIEWS`].
+    BuiltInViewer,
 }
 
 /// Where a method is served if operators have an address of their own.
@@ -72,7 +74,7 @@ const METHODS: &[(User, Port, &str, &str)] = &[
     (Worker, Both, "quorate.v1.Pools", "JoinPool"),
     (Worker, Both, "quorate.v1.PoolRoutes", "WatchRoutes"),
     (Worker, Operators, "quorate.v1.Pools", "ListPoolItems ListPoolWorkers"),
-    (Worker, Operators, "quorate.v1.PoolHealth", "ListPoolItemHealth"),
+    (Worker, Operators, "quorate.v1.PoolHealth", "ListPoolItemHealth ExplainPoolItems"),
     (Worker, Operators, "quorate.v1.PoolPolicies", "GetPoolPolicy ListPoolStandbys"),
     (Manager, Operators, "quorate.v1.Pools", "PutPoolItem DeletePoolItem DrainPoolWorker RetryPoolItems"),
     (Manager, Operators, "quorate.v1.PoolItems", "PutPoolItems PatchPoolItem SetPoolItemTarget SetPoolItemWeight"),
@@ -127,6 +129,11 @@ pub(super) const OPEN: [&str; 8] = [
     "/quorate.v1.Paths/Probe",
 ];
 
+/// The ends of the paths that the viewer may also call.
+pub(super) const VIEWS: &str = "Proxy/RenewToken Cluster/Status /ListLeaderPriorities /ListPools /ListPoolItems \
+    /ListPoolWorkers /ListPoolHealth /ListPoolItemHealth /ExplainPoolItems /GetPoolPolicy /ListPoolStandbys Roles/List \
+    /ListSessions /ListWorkers /ListSickWorkers";
+
 /// The service that has no file in `proto`.
 pub(super) const UNDECLARED: &str = "/quorate.proxy.v1.Proxy/";
 
@@ -154,7 +161,7 @@ const GATEWAY: &[(&str, &str, &str)] = &[
         "campaign=Campaign proclaim=Proclaim leader=Leader observe=Observe resign=Resign"),
 ];
 
-/// The other HTTP routes of the client port. They need no login.
+/// The HTTP routes of the client port that need no login. `crate::viewer` tests those that need one.
 pub(super) const PAGES: [(Port, &str); 7] = [
     (Both, "/version"),
     (Both, "/health"),

@@ -15,8 +15,8 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthenticateRequest};
 
 use self::calls::{Outcome, Path, Way};
-use self::methods::{Method, OPEN, PAGES, Port, UNDECLARED, User, gateway_routes, methods};
-use crate::closed::{OPERATOR, SECRET, WORKER, built_in_token, on_network, secret_file};
+use self::methods::{Method, OPEN, PAGES, Port, UNDECLARED, User, VIEWS, gateway_routes, methods};
+use crate::closed::{OPERATOR, SECRET, VIEWER, WORKER, built_in_token, on_network, secret_file};
 use crate::cluster::{Cluster, LONG_TIMEOUT, channel, rpc, with_timeout};
 use crate::etcd;
 use crate::login::{Admin, PASSWORD, add_user, enable_auth_at};
@@ -106,7 +106,11 @@ impl Fixture {
             failures: Vec::new(),
         };
         if setup.exposure != Exposure::Loopback {
-            for (user, name) in [(User::BuiltInWorker, WORKER), (User::BuiltInOperator, OPERATOR)] {
+            for (user, name) in [
+                (User::BuiltInWorker, WORKER),
+                (User::BuiltInOperator, OPERATOR),
+                (User::BuiltInViewer, VIEWER),
+            ] {
                 let token = built_in_token(channel(&fixture.operator_addresses[0]), name).await;
                 fixture.tokens.insert(user, Some(token));
             }
@@ -238,6 +242,7 @@ impl Fixture {
         match user {
             User::Anonymous if self.setup.exposure == Exposure::Closed => is_open,
             User::BuiltInWorker => is_open || method.port == Port::Both,
+            User::BuiltInViewer => is_open || VIEWS.split_whitespace().any(|end| method.path.ends_with(end)),
             _ => user >= least_user,
         }
     }

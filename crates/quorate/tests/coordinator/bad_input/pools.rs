@@ -64,6 +64,8 @@ pub(super) fn cases() -> Vec<Case> {
         "a long pool" GetPoolPolicyRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
         "a long pool" ListPoolStandbysRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
         "a long pool" ListPoolItemHealthRequest { pool: long() } => InvalidArgument, "pool", TOO_LONG;
+        "a long search" ExplainPoolItemsRequest { search: long() } => InvalidArgument, "search", TOO_LONG;
+        "an unknown state" ExplainPoolItemsRequest { states: vec![99] } => InvalidArgument, "states", "99";
         "no policy" SetPoolPolicyRequest { pool: string("p") } => InvalidArgument, "policy", "is missing";
 
         "an unknown session" GetTokensRequest { session_id: UNKNOWN } => Aborted, "SESSION_FENCED", "has ended";

@@ -3,18 +3,20 @@
 import { showCharts } from "./charts.js";
 import { html, show, span, state } from "./dom.js";
 import { clock } from "./format.js";
+import { load, sleep, visible } from "./load.js";
 import { membersTable } from "./members.js";
-import { health, overview, warnings } from "./overview.js";
+import { health, loginNotice, overview, warnings } from "./overview.js";
+import { followSelectedPool, noteDisconnected } from "./pool.js";
+import { poolsTable } from "./pools.js";
+import { rolesTable } from "./roles.js";
 import { dataVersion, hasTables, tableSizes } from "./tables.js";
 import { timeline } from "./timeline.js";
-import { poolsTable, rolesTable, workersTable } from "./workers.js";
+import { catalogSize, hasVectorDatabase, workersTable } from "./workers.js";
 
-const TIMEOUT_MS = 5000;
 const RETRY_MS = 2000;
 // In case a proxy responds from its cache.
 const PAUSE_MS = 250;
 
-const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const ownName = (cluster) => cluster.members.find((member) => member.node_id === cluster.served_by).name;
 
 function showCluster(cluster) {
@@ -24,7 +26,7 @@ function showCluster(cluster) {
   show("offline");
   show("connection", state("good", "Live"), span("via", ` from replica ${ownName(cluster)}`));
   show("overview", overview(cluster));
-  show("warnings", warnings(cluster));
+  show("warnings", warnings(cluster), loginNotice(cluster));
   show("members", membersTable(cluster));
   showCharts(cluster);
   show("timeline", timeline(cluster));
@@ -35,7 +37,12 @@ function showCluster(cluster) {
   }
   show("pools", poolsTable(cluster));
   show("roles", rolesTable(cluster));
-  show("workers", workersTable(cluster));
+  noteDisconnected(cluster);
+  document.getElementById("workers-section").hidden = !hasVectorDatabase(cluster);
+  if (hasVectorDatabase(cluster)) {
+    show("catalog", catalogSize(cluster));
+    show("workers", workersTable(cluster));
+  }
   show("cluster", cluster.cluster_id && `Cluster ${cluster.cluster_id}`);
 }
 
@@ -67,30 +74,12 @@ function showFailure(last, why) {
   );
 }
 
-async function load() {
-  try {
-    const response = await fetch("console.json", { signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (response.ok) return { cluster: await response.json() };
-    const isOurs = response.headers.get("content-type")?.startsWith("text/plain");
-    return { why: isOurs ? (await response.text()).trim().slice(0, 200) : `HTTP status ${response.status}` };
-  } catch {
-    return {};
-  }
-}
-
-// A tab in the background costs the cluster nothing.
-async function visible() {
-  while (document.hidden) {
-    await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
-  }
-}
-
 async function poll() {
   let last = null;
   let failures = 0;
   for (;;) {
     await visible();
-    const { cluster, why } = await load();
+    const { found: cluster, why } = await load("console.json");
     failures = cluster ? 0 : failures + 1;
     if (cluster) {
       last = cluster;
@@ -104,6 +93,7 @@ async function poll() {
   }
 }
 
+followSelectedPool();
 poll().catch((error) => {
   showFailure(null, `this page failed with "${error.message}"; reload it`);
   throw error;

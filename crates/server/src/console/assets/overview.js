@@ -54,16 +54,34 @@ function quotaTile(cluster) {
   return tile("quota", "Quota", [`${percent}%`, meter], detail);
 }
 
+/** A tile that counts what does not run. */
+function shortfallTile(id, title, missing, total) {
+  return tile(id, title, missing > 0 ? span("state warning", count(missing)) : "0", `Of ${total}`);
+}
+
 export function overview(cluster) {
-  const { data } = cluster;
+  const { data, pools, roles } = cluster;
   return [
     healthTile(cluster),
     leaderTile(cluster),
+    pools && shortfallTile("waiting", "Waiting items", pools.waiting, plural(pools.items, "item")),
+    roles && shortfallTile("vacant", "Vacant roles", roles.vacant, plural(roles.total, "role")),
     quotaTile(cluster),
-    tile("keys", "Keys", data && count(data.keys), data && `Revision ${count(data.revision)}`),
-    tile("leases", "Leases", data && count(data.leases), data && "Of etcd clients"),
-    tile("catalog", "Collections", data && count(data.collections), data && plural(data.partitions, "partition")),
+    tile("keys", "Keys", data && count(data.keys), data && `${plural(data.leases, "lease")} · revision ${count(data.revision)}`),
   ];
+}
+
+export function loginNotice(cluster) {
+  if (!cluster.names_hidden || !cluster.has_login) return null;
+  // That is so with HTTPS and on localhost. The replica checks the connection too.
+  const way = isSecureContext
+    ? [html("a", { href: "login" }, "Log in"), " as "]
+    : prose(
+        "The password must not travel in the clear, so first forward this port, with `ssh -L 9091:localhost:9091 HOST` or " +
+          "`kubectl port-forward POD 9091`. Then open the console at `localhost:9091`, and log in as ",
+      );
+  const advice = html("p", {}, way, prose("`quorate-viewer`, with the password that `quorate secret password viewer` prints."));
+  return html("li", { id: "login", class: "notice" }, span("severity", "Notice"), html("div", {}, html("strong", {}, "Names, items and errors are hidden"), advice));
 }
 
 export function warnings(cluster) {

@@ -2,7 +2,7 @@
 
 import { note, span } from "./dom.js";
 import { bytes, count } from "./format.js";
-import { framed } from "./workers.js";
+import { framed } from "./frame.js";
 
 export const hasTables = ({ tables }) => tables != null && (tables.total > 0 || tables.data_version !== 0);
 
