@@ -135,6 +135,8 @@ def scrape(report, promtool):
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "prometheus.yaml"
         path.write_text(yaml.safe_dump(jobs))
+        for name in "quorate.crt", "quorate-viewer.password":
+            path.with_name(name).touch()
         if report.run("scrape.yaml", [promtool, "check", "config", str(path)]) is not None:
             report.say("the scrape jobs are good by promtool, but for kubernetes_sd_configs, which it does not know")
 

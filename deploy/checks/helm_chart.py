@@ -29,7 +29,7 @@ OVERLAYS = {
 FEATURES = {
     "restore, TLS and auth": [
         "--set=restore.id=1,restore.file=a.snap,backup.enabled=true",
-        "--set=tls.secretName=a,tls.clientSecretName=b,auth.rootSecretName=c",
+        "--set=tls.secretName=a,tls.clientSecretName=b,auth.rootSecretName=c,monitoring.serviceMonitor=true,monitoring.login=true",
     ],
     "recovery and operators": [
         "--set=recover.id=a,recover.from=quorate-1,tls.certManager.issuerRef.name=a",
@@ -45,7 +45,7 @@ FEATURES = {
         "--set=extraPorts[1].name=on,extraPorts[1].port=8081,programService.type=NodePort,programService.annotations.a=b",
     ],
     "open ports": ["--set=openPeerPort=true,openClientPort=true,auth.requireLogin=false"],
-    "the operators' port": ["--set=operatorPort=true,backup.enabled=true"],
+    "the operators' port": ["--set=operatorPort=true,backup.enabled=true,monitoring.serviceMonitor=true"],
     "placement and policy": [
         "--set=placement.nodeSelector.a=b,placement.tolerations[0].operator=Exists,placement.priorityClassName=a",
         "--set=image.pullSecrets[0]=a,storage.className=a,podAnnotations.a=b,reconciler.continuous=true,secret.existingName=a",
@@ -213,8 +213,8 @@ def plain_manifests() -> Iterator[str]:
 def stable_render() -> Iterator[str]:
     """Argo CD renders the chart again for each sync, and cannot look the live Secret up."""
     for values in ([], ["--set=secret.rotation=add"], *FEATURES.values()):
-        if (objects := render(values)) != render(values) or any(each["kind"] == "Secret" for each in objects):
-            yield f"with {values}, a render without a cluster has a Secret or changes"
+        if (objects := render(values)) != render(values) or any(each["kind"] == "Secret" and {"data", "stringData"} & each.keys() for each in objects):
+            yield f"with {values}, a render without a cluster has a Secret's data or changes"
 
 
 def printed_secrets(binary: str) -> Iterator[str]:
@@ -406,7 +406,7 @@ def aliases() -> Iterator[str]:
         selector = named(objects, "StatefulSet", name)["spec"]["selector"]["matchLabels"]
         if selector != {"app.kubernetes.io/name": label, "app.kubernetes.io/instance": "shop"}:
             yield f"{name} selects {selector}"
-    if len({each["spec"]["endpoints"][0]["relabelings"][0]["replacement"] for each in objects if each["kind"] == "ServiceMonitor"}) != 2:
+    if len({each["spec"]["endpoints"][0]["relabelings"][1]["replacement"] for each in objects if each["kind"] == "ServiceMonitor"}) != 2:
         yield "the alerts would take both clusters for one"
     if sum(bool(re.fullmatch(".*quorate.*-backup", each["metadata"]["name"])) for each in objects if each["kind"] == "CronJob") != 2:
         yield "the alert for old backups would miss a CronJob"

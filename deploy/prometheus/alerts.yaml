@@ -400,6 +400,40 @@ groups:
             cause, and run `quorate pool retry`.{{ else }}`quorate workers retry --dry-run` shows the errors. Fix the cause, and run
             `quorate workers retry`.{{ end }}
 
+      - alert: QuorateRoleVacant
+        expr: max by (job, namespace) (quorate_roles_vacant) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A role has no holder, so its program runs nowhere
+          description: >-
+            {{ $value }} roles are vacant. `quorate role list` shows them, and `quorate role show` their candidates. A
+            candidate is not eligible while its check fails.
+
+      # A role exists only while it has a candidate, so it is not vacant after its last host has failed.
+      - alert: QuorateRoleGone
+        expr: max by (job, namespace) (max_over_time(quorate_roles[1h])) - max by (job, namespace) (quorate_roles) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A role has lost all its candidates
+          description: >-
+            `quorate role list` has {{ $value }} roles fewer than within the last hour. Unless you have retired them, start
+            `quorate run` on their hosts.
+
+      - alert: QuorateRoleWithoutStandby
+        expr: max by (job, namespace) (quorate_roles_without_standby) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A role has no standby, so nothing can replace its holder
+          description: >-
+            {{ $value }} roles have no other eligible candidate. `quorate role list` shows them, and so does
+            quorate_role_standbys if Prometheus has the viewer's login.
+
       - alert: QuorateProgramProblem
         expr: max by (job, namespace, kind, source, key) (quorate_program_problem_info) > 0
         for: 2m

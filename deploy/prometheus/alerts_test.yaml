@@ -469,6 +469,47 @@ tests:
               description: >-
                 7 standbys are not ready, so a failover would wait for a load. `quorate pool list` shows the pool.
 
+  # Roles, without names. A handover and a restart of a standby come first, and raise nothing.
+  - interval: 15s
+    input_series:
+      - series: 'quorate_roles_vacant{instance="a"}'
+        values: 0 1 1 0x76 1x20
+      - series: 'quorate_roles_without_standby{instance="a"}'
+        values: 1x20 0x19 1x60
+      - series: 'quorate_roles{instance="a"}'
+        values: 3 2 2 3x76 2x20
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QuorateRoleVacant}
+      - {eval_time: 1m, alertname: QuorateRoleGone}
+      - {eval_time: 11m, alertname: QuorateRoleWithoutStandby}
+      - eval_time: 24m
+        alertname: QuorateRoleVacant
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: A role has no holder, so its program runs nowhere
+              description: >-
+                1 roles are vacant. `quorate role list` shows them, and `quorate role show` their candidates. A
+                candidate is not eligible while its check fails.
+      - eval_time: 24m
+        alertname: QuorateRoleGone
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A role has lost all its candidates
+              description: >-
+                `quorate role list` has 1 roles fewer than within the last hour. Unless you have retired them, start
+                `quorate run` on their hosts.
+      - eval_time: 24m
+        alertname: QuorateRoleWithoutStandby
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A role has no standby, so nothing can replace its holder
+              description: >-
+                1 roles have no other eligible candidate. `quorate role list` shows them, and so does
+                quorate_role_standbys if Prometheus has the viewer's login.
+
   # One of two pools has problems.
   - interval: 1m
     input_series:

@@ -12,7 +12,7 @@ FOREIGN_PREFIX = "kube_cronjob_"
 # Label matchers, ranges, lists of labels, functions and operators.
 NOT_A_METRIC = re.compile(
     r"\{[^}]*\}|\[[^\]]*\]|\b(?:by|without|on|ignoring|group_left|group_right) *\([^)]*\)"
-    r"|\b\w+(?= *(?:\(|by\b|without\b))|\b(?:and|or|unless|offset|bool)\b"
+    r"|\b\w+\b(?= *(?:\(|by\b|without\b))|\b(?:and|or|unless|offset|bool)\b"
 )
 
 

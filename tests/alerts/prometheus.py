@@ -2,13 +2,14 @@
 
 import json
 import re
+import subprocess
 import time
 import urllib.parse
 from contextlib import contextmanager
 from pathlib import Path
 
 import yaml
-from launcher import HOST, Cluster, fetch, free_port, wait_for
+from launcher import ENVIRONMENT, HOST, Cluster, fetch, free_port, wait_for
 
 REPOSITORY = Path(__file__).parents[2]
 # Replaces `for`. It is still several times as long as a failover.
@@ -16,6 +17,12 @@ WAIT_SECONDS = 5
 # Replaces a range such as `[15m]`.
 RANGE_SECONDS = 10
 TIMEOUT_SECONDS = 60
+# The replicas listen only in the test's own network namespace, so this protects nothing.
+WITH_SECRET = ("env", "QUORATE_SECRET=3f9a1c7e5b2d8046a9c1e7f35b2d80463f9a1c7e5b2d8046")
+
+
+def of_secret(binary, *arguments):
+    return subprocess.check_output([*WITH_SECRET, binary, "secret", *arguments], env=ENVIRONMENT, text=True)
 
 
 def rule_groups():
@@ -80,18 +87,24 @@ class Prometheus:
 
 
 @contextmanager
-def monitor(replicas, proxies=(), *, expected):
-    """Scrapes these addresses. Exactly the `expected` critical alerts must fire within the `with` block."""
-    jobs = {"quorate": list(replicas), "proxy-quorate": list(proxies)}
+def monitor(binary, replicas, proxies=(), *, expected):
+    """Scrapes these addresses with the shipped jobs. Exactly the `expected` critical alerts must fire within the `with` block."""
+    targets = {"quorate": list(replicas), "proxy-quorate": list(proxies)}
+    shipped = yaml.safe_load((REPOSITORY / "deploy/prometheus/scrape.yaml").read_text())["scrape_configs"]
+    jobs = [job for job in shipped if job["job_name"] in targets]
+    for job in jobs:
+        job.update(scrape_interval="1s", static_configs=[{"targets": targets[job["job_name"]]}])
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": ["alerts.yaml"],
-        "scrape_configs": [{"job_name": job, "static_configs": [{"targets": targets}]} for job, targets in jobs.items()],
+        "scrape_configs": jobs,
     }
     prometheus = Prometheus(f"{HOST}:{free_port()}", len(replicas) + len(proxies))
     with Cluster([], {}) as host:
         (host.directory / "prometheus.yml").write_text(yaml.safe_dump(config))
         (host.directory / "alerts.yaml").write_text(yaml.safe_dump({"groups": shortened_groups()}))
+        (host.directory / "quorate-viewer.password").write_text(of_secret(binary, "password", "viewer"))
+        (host.directory / "quorate.crt").write_text(of_secret(binary, "ca"))
         flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address={prometheus.address}"]
         host.spawn("prometheus", ["prometheus", *flags, "--log.level=warn"], cwd=host.directory)
         prometheus.wait_until(f"count(count_over_time(up[1m]) > 1 and up == 1) == {prometheus.target_count}")

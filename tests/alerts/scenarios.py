@@ -1,4 +1,4 @@
-"""Causes each critical alert in real replicas, and checks that no other one fires. `tests/full alerts` calls this.
+"""Causes each critical alert in the real replicas of a closed cluster, and checks that no other one fires. `tests/full alerts` calls this.
 
     PYTHONPATH=../launcher unshare -nm python scenarios.py QUORATE_BINARY [SCENARIO...]
 
@@ -19,7 +19,15 @@ from contextlib import contextmanager
 
 import metric_names
 from launcher import HOST, Cluster, fetch, free_port, on_loopback, wait_for
-from prometheus import TIMEOUT_SECONDS, is_critical, monitor, rule_groups, rules_of
+from prometheus import (
+    TIMEOUT_SECONDS,
+    WITH_SECRET,
+    is_critical,
+    monitor,
+    of_secret,
+    rule_groups,
+    rules_of,
+)
 
 # Each scenario, and the critical alerts that it must raise.
 SCENARIOS = {}
@@ -36,7 +44,7 @@ def raises(*alerts):
 
 @contextmanager
 def running(binary, members, **settings):
-    with Cluster([binary, "serve"], members, **settings) as cluster:
+    with Cluster([*WITH_SECRET, binary, "serve"], members, **settings) as cluster:
         cluster.form()
         yield cluster
 
@@ -65,6 +73,13 @@ def restart(cluster, *names):
     wait_for("the members to be ready", lambda: all(cluster.fetch(name, "/readyz") for name in cluster.members), OSError)
 
 
+def call(binary, address, path, body):
+    """Calls etcd's JSON gateway as the operator."""
+    login = {"name": "quorate-operator", "password": of_secret(binary, "password", "operator")}
+    token = json.loads(fetch(f"http://{address}/v3/auth/authenticate", login))["token"]
+    return json.loads(fetch(f"http://{address}/v3/{path}", body, token=token))
+
+
 def encode(data):
     return base64.b64encode(data).decode()
 
@@ -73,7 +88,7 @@ def encode(data):
 def failover_and_rolling_restart(binary, expected):
     with running(binary, on_loopback("abc")) as cluster:
         proxy = start_proxy(binary, cluster)
-        with monitor(addresses(cluster), [proxy], expected=expected) as prometheus:
+        with monitor(binary, addresses(cluster), [proxy], expected=expected) as prometheus:
             leader, _ = leader_and_followers(cluster)
             cluster.stop(leader)
             prometheus.wait_until("up == 0")
@@ -90,8 +105,8 @@ def metrics_exist(binary, expected):
     with running(binary, on_loopback("abc")) as cluster:
         proxy = start_proxy(binary, cluster)
         # A gRPC method has series from its first call on.
-        fetch(f"http://{proxy}/v3/kv/put", {"key": encode(b"key")})
-        with monitor(addresses(cluster), [proxy], expected=expected) as prometheus:
+        call(binary, proxy, "kv/put", {"key": encode(b"key")})
+        with monitor(binary, addresses(cluster), [proxy], expected=expected) as prometheus:
             metric_names.check(prometheus)
 
 
@@ -99,7 +114,7 @@ def metrics_exist(binary, expected):
 def lost_quorum(binary, expected):
     with running(binary, on_loopback("abc")) as cluster:
         proxy = start_proxy(binary, cluster)
-        with monitor(addresses(cluster), [proxy], expected=expected) as prometheus:
+        with monitor(binary, addresses(cluster), [proxy], expected=expected) as prometheus:
 
             def check_outage():
                 for alert in expected:
@@ -147,7 +162,7 @@ def cut_off_leader(binary, expected):
     members, groups = on_loopback("abc"), {"a": 60001, "b": 60002, "c": 60003}
     for name, member in members.items():
         member.wrapper = ["setpriv", f"--regid={groups[name]}", "--clear-groups"]
-    with running(binary, members) as cluster, monitor(addresses(cluster), expected=expected) as prometheus:
+    with running(binary, members) as cluster, monitor(binary, addresses(cluster), expected=expected) as prometheus:
         leader, _ = leader_and_followers(cluster)
         instance = members[leader].address
         with partition(members[leader], groups[leader]):
@@ -162,7 +177,7 @@ def two_clusters_in_one_job(binary, expected):
     with (
         running(binary, on_loopback("a")) as first,
         running(binary, on_loopback("b")) as second,
-        monitor(addresses(first) + addresses(second), expected=expected) as prometheus,
+        monitor(binary, addresses(first) + addresses(second), expected=expected) as prometheus,
     ):
         prometheus.wait_until_firing("QuorateTwoLeaders")
         second.stop("b")
@@ -171,11 +186,11 @@ def two_clusters_in_one_job(binary, expected):
 
 @raises("QuorateStorageDamaged")
 def moved_data_directory(binary, expected):
-    with running(binary, on_loopback("abc")) as cluster, monitor(addresses(cluster), expected=expected) as prometheus:
+    with running(binary, on_loopback("abc")) as cluster, monitor(binary, addresses(cluster), expected=expected) as prometheus:
         leader, [follower, _] = leader_and_followers(cluster)
         moved = (cluster.directory / follower).rename(cluster.directory / "moved")
         # An idle replica would notice only at its next background check, after up to a minute.
-        cluster.fetch(leader, "/v3/kv/put", {"key": encode(b"key")})
+        call(binary, cluster.members[leader].address, "kv/put", {"key": encode(b"key")})
         assert prometheus.wait_until_firing("QuorateStorageDamaged")["instance"] == cluster.members[follower].address
         moved.rename(cluster.directory / follower)
         prometheus.wait_until_clear()
@@ -190,20 +205,20 @@ def full_memory(binary, expected):
     members = on_loopback("a")
     members["a"].wrapper = ["unshare", "--mount", "sh", "-c", show_limit, "sh"]
     # The default quota would reject the puts before the memory is short.
-    with running(binary, members, quota_backend_bytes="1GiB") as cluster, monitor(addresses(cluster), expected=expected) as prometheus:
+    with running(binary, members, quota_backend_bytes="1GiB") as cluster, monitor(binary, addresses(cluster), expected=expected) as prometheus:
         keys = (b"key%d" % number for number in itertools.count())
 
         # The first alarm can clear when the replica frees its buffers. So the client keeps writing, as a real one would.
         def put_and_check():
             try:
-                cluster.fetch("a", "/v3/kv/put", {"key": encode(next(keys)), "value": encode(bytes(MIB))})
+                call(binary, cluster.seeds, "kv/put", {"key": encode(next(keys)), "value": encode(bytes(MIB))})
             except urllib.error.HTTPError as error:
                 assert b"database space exceeded" in error.read()
             return "QuorateMemoryAlarm" in prometheus.fired()
 
         wait_for("the memory alert", put_and_check, timeout=TIMEOUT_SECONDS, pause=0.5)
-        deleted = json.loads(cluster.fetch("a", "/v3/kv/deleterange", {"key": encode(b"key"), "range_end": encode(b"kez")}))
-        cluster.fetch("a", "/v3/kv/compaction", {"revision": deleted["header"]["revision"]})
+        deleted = call(binary, cluster.seeds, "kv/deleterange", {"key": encode(b"key"), "range_end": encode(b"kez")})
+        call(binary, cluster.seeds, "kv/compaction", {"revision": deleted["header"]["revision"]})
         prometheus.wait_until_clear()
 
 
@@ -219,9 +234,9 @@ def small_volume(path, mib):
 
 @raises("QuorateDiskAlarm")
 def full_disk(binary, expected):
-    with Cluster([binary, "serve"], on_loopback("a")) as cluster, small_volume(cluster.directory / "a", 64) as volume:
+    with Cluster([*WITH_SECRET, binary, "serve"], on_loopback("a")) as cluster, small_volume(cluster.directory / "a", 64) as volume:
         cluster.form()
-        with monitor(addresses(cluster), expected=expected) as prometheus:
+        with monitor(binary, addresses(cluster), expected=expected) as prometheus:
             # This leaves less than the replica wants, and more than it must have.
             (volume / "first").write_bytes(bytes(shutil.disk_usage(volume).free - 8 * MIB))
             prometheus.wait_until('ALERTS{alertname="QuorateDiskSpaceLow"} and on () quorate_disk_alarm == 0')
@@ -234,14 +249,33 @@ def full_disk(binary, expected):
 
 @raises("QuorateProxyNotReady", "QuorateProxyClusterChanged")
 def replaced_cluster(binary, expected):
-    with running(binary, on_loopback("a")) as cluster, Cluster([binary, "serve"], cluster.members) as replacement:
+    with running(binary, on_loopback("a")) as cluster, Cluster([*WITH_SECRET, binary, "serve"], cluster.members) as replacement:
         proxy = start_proxy(binary, cluster)
-        with monitor([], [proxy], expected=expected) as prometheus:
+        with monitor(binary, [], [proxy], expected=expected) as prometheus:
             cluster.stop("a")
             prometheus.wait_until_firing("QuorateProxyNotReady")
             replacement.form()
             prometheus.wait_until_firing("QuorateProxyClusterChanged")
             prometheus.wait_until_clear()
+
+
+@raises("QuorateRoleVacant")
+def failing_role(binary, expected):
+    with running(binary, on_loopback("a")) as cluster, monitor(binary, addresses(cluster), expected=expected) as prometheus:
+        healthy = cluster.directory / "healthy"
+        healthy.touch()
+        for host in "xy":
+            campaign = [f"--seeds={cluster.seeds}", "--role=web", f"--name={host}", f"--host-check=test -e {healthy}"]
+            cluster.spawn(host, [*WITH_SECRET, binary, "run", *campaign, "--", "sleep", "600"])
+        prometheus.wait_until('quorate_role_standbys{role="web"} == 1 unless on () ALERTS{alertname=~"QuorateRole.*"}')
+        cluster.stop("y", by=signal.SIGTERM)
+        prometheus.wait_until('ALERTS{alertname="QuorateRoleWithoutStandby"}')
+        healthy.unlink()
+        prometheus.wait_until_firing("QuorateRoleVacant")
+        healthy.touch()
+        prometheus.wait_until_clear()
+        cluster.stop("x", by=signal.SIGTERM)
+        prometheus.wait_until('ALERTS{alertname="QuorateRoleGone"}')
 
 
 def main(binary, *names):

@@ -1,5 +1,6 @@
 """Scenarios for the Helm chart. Each gets an empty namespace, and leaving a `Workload` checks its writes."""
 
+import base64
 import json
 import os
 import shutil
@@ -36,6 +37,18 @@ def assert_closed(namespace):
     assert "only a worker's rights" in fails(lambda: namespace.kubectl(*as_worker, "table", "list"))
 
 
+def assert_viewer_sees_metrics(namespace):
+    """The reconciler has written all that the chart's ServiceMonitor needs for a scrape."""
+    viewer = {key: base64.b64decode(value).decode() for key, value in namespace.get("secret", "quorate-viewer")["data"].items()}
+    ca = namespace.directory / "viewer.crt"
+    ca.write_text(viewer["ca.crt"])
+    namespace.kubectl("exec", "quorate-0", "--", "quorate", "pool", "put", "billing", "key")
+    host = f"quorate-0.quorate-peers.{namespace.name}.svc"
+    scrape = ["curl", "-sf", "--noproxy", "*", "--cacert", ca, "--user", f"{viewer['username']}:{viewer['password']}"]
+    metrics = namespace.run(*scrape, "--resolve", f"{host}:2379:{namespace.pods['quorate-0'].ip}", f"https://{host}:2379/metrics")
+    assert b'quorate_pool_items{pool="billing"}' in metrics
+
+
 def install(namespace):
     """The cluster is closed, `helm test` passes, and a new installation finds the data and the logins of the one before."""
     release = Release(namespace)
@@ -45,6 +58,7 @@ def install(namespace):
             release.test()
         assert members(namespace) == voters(3)
         assert_closed(namespace)
+        assert_viewer_sees_metrics(namespace)
         ca = namespace.directory / "quorate.crt"
         ca.write_bytes(namespace.kubectl("exec", "quorate-0", "--", "quorate", "secret", "ca"))
         Etcdctl(namespace.pod_addresses(), replace(Access.built_in(namespace), ca=ca)).put("encrypted")
@@ -87,6 +101,7 @@ def secret_rotation(namespace):
     put(second)
     assert "authentication failed" in fails(lambda: put(first), CallFailed)
     assert worker_login(namespace) != worker
+    assert_viewer_sees_metrics(namespace)
     assert_closed(namespace)
 
 

@@ -39,8 +39,10 @@ def free_port() -> int:
         return port
 
 
-def fetch(url: str, body: object = None, timeout: float = TIMEOUT_SECONDS) -> str:
+def fetch(url: str, body: object = None, timeout: float = TIMEOUT_SECONDS, token: str = "") -> str:
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    if token:
+        opener.addheaders.append(("Authorization", token))
     with opener.open(url, None if body is None else json.dumps(body).encode(), timeout) as response:
         return str(response.read().decode())
 

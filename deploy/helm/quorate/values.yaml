@@ -143,6 +143,9 @@ disruptionBudget:
 # For the Prometheus Operator.
 monitoring:
   serviceMonitor: false
+  # Scrape with the viewer's login, which adds the series of each pool and role. Prometheus must then reach port 2379, or
+  # port 2381 with operatorPort. By default, the chart does so unless that port is open, or limited to some pods.
+  login: null
   alerts: false
   # The labels by which your Prometheus selects them.
   labels: {}

@@ -54,6 +54,14 @@ metadata:
     app.kubernetes.io/name: quorate
 automountServiceAccountToken: false
 ---
+# The reconciler fills this with the viewer's username and password, and with ca.crt.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: quorate-viewer
+  labels:
+    app.kubernetes.io/name: quorate
+---
 # The reconciler records here which pods a restore or a recovery has reached, and which members it is removing.
 apiVersion: v1
 kind: ConfigMap
@@ -95,6 +103,10 @@ rules:
     resources: [configmaps]
     resourceNames: [quorate-rebuilds]
     verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [quorate-viewer]
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

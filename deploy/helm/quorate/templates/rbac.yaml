@@ -37,6 +37,10 @@ rules:
     resources: [configmaps]
     resourceNames: [{{ $name }}-rebuilds]
     verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ $name }}-viewer]
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
