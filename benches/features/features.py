@@ -271,6 +271,32 @@ def reports(trial: Trial, pairs: Pairs) -> float:
     return seconds + timed(lambda: wait_for("the reports", lambda: None not in trial.items("report_age_ms").values(), pause=0.02))
 
 
+def pending(trial: Trial, pairs: Pairs) -> float:
+    trial.go("put-all", pairs)
+    reasons = in_process(lambda *_: {item["key"]: item["reason"] for item in trial.command("pool", "pending")})
+    return statistics.median(expect(reasons("list", {}), dict.fromkeys(pairs, "the pool has no worker")) for _ in range(3))
+
+
+def explain(trial: Trial, pairs: Pairs) -> float:
+    start(trial, pairs)
+    key = max(pairs)
+    trial.command("pool", "move", "pool", key, "absent")
+    reason = in_process(lambda *_: {item["key"]: item["reason"] for item in trial.command("pool", "explain", "pool", key)})
+    return statistics.median(expect(reason("get", {}), {key: "its target absent is absent"}) for _ in range(3))
+
+
+def search(trial: Trial, pairs: Pairs) -> float:
+    """The console's search for the last key, which reads every other."""
+    key, console = max(pairs), f"{HOST}:{free_port()}"
+    trial.cluster.stop("a")
+    trial.cluster.start("a", http=console)
+    trial.go("put-all", pairs)
+    url = f"http://{console}/pool.json?pool=pool&search={key}"
+    wait_for("the last item", lambda: key in fetch(url), OSError)
+    states = in_process(lambda *_: {item["key"]: item["state"] for item in json.loads(fetch(url))["items"]})
+    return statistics.median(expect(states("get", {}), {key: "waiting"}) for _ in range(3))
+
+
 def roles(trial: Trial, pairs: Pairs) -> float:
     names = [key[2:34] for key in pairs]
     for role, host in ((role, host) for role in names for host in "xy"):
@@ -333,6 +359,9 @@ WORKLOADS: list[tuple[str, str, Workload, str, int, dict[str, int]]] = [
     ("pool-put-all", "pools", write("put-all"), "items", 10, dict.fromkeys(CLIENTS, 3000)),
     ("pool-list", "pools", list_all, "items", 10, dict.fromkeys(("commands", *CLIENTS), 3000)),
     ("pool-delete", "pools", delete, "items", 10, {"commands": 20} | dict.fromkeys(CLIENTS, 100)),
+    ("pool-pending", "pools", pending, "items", 10, {"commands": 10_000}),
+    ("pool-explain", "pools", explain, "items", 1, {"commands": 1000}),
+    ("pool-search", "pools", search, "items", 10, {"console": 10_000}),
     ("start", "pools", start, "items", 10, dict.fromkeys(CLIENTS, 1000)),
     ("drain", "pools", drain, "items", 10, dict.fromkeys(("commands", *CLIENTS), 500)),
     ("resume", "pools", resume, "items", 1, {"python": 1000, "go": 3000}),

@@ -7,18 +7,20 @@ import subprocess
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from clusters import TIMEOUT_S, Dev, Mixed, spawn
+from clusters import TIMEOUT_S, Closed, Dev, Mixed, spawn
 from playwright.sync_api import expect, sync_playwright
 
 VIEWPORTS = {"desktop": {"width": 1280, "height": 900}, "phone": {"width": 375, "height": 812}}
 # A valid name that would become an element if it were inserted as HTML.
 MARKUP = "<img>"
+# The browser resolves this to loopback, and takes it for another host.
+REMOTE_HOST = "replica.test"
 
 
 @contextmanager
-def opened(browser, url):
+def opened(browser, url, **options):
     """A page that must have no script error, policy violation, dialog or request to another address."""
-    page, problems = browser.new_page(viewport=VIEWPORTS["desktop"]), []
+    page, problems = browser.new_page(viewport=VIEWPORTS["desktop"], **options), []
     page.on("pageerror", lambda error: problems.append(error))
     page.on("dialog", lambda dialog: problems.append(dialog.message))
     page.on("request", lambda request: request.url.startswith(url) or problems.append(request.url))
@@ -39,6 +41,8 @@ def photograph(page, path):
     """Saves the page at each width in light and dark, and checks that it fits the width."""
     for width, viewport in VIEWPORTS.items():
         page.set_viewport_size(viewport)
+        # The header sticks to the top of the view.
+        page.evaluate("scrollTo(0, 0)")
         for scheme in ("light", "dark"):
             page.emulate_media(color_scheme=scheme)
             # Hiding the caret would inject a style, which the page's policy forbids.
@@ -112,6 +116,51 @@ def failures(browser, stack, quorate, screenshots):
         expect(crash.last).to_contain_text(f"{old} → ")
 
 
+def on_call(browser, stack, quorate, python, screenshots):
+    cluster = Closed(stack, quorate)
+    console, pool = cluster.consoles["a"], f"models{MARKUP}"
+    spawn(stack, python, Path(__file__).with_name("fleet.py"), MARKUP, env=cluster.as_user("operator"), stderr=subprocess.DEVNULL)
+    campaign = ["--role", "scheduler", "--name", "host-1", "--host-check", "false"]
+    spawn(stack, quorate, "run", *campaign, "--", "sleep", "3600", env=cluster.as_user("worker"), stderr=subprocess.DEVNULL)
+
+    with opened(browser, console.replace("127.0.0.1", REMOTE_HOST)) as page:
+        expect(page.locator("#login")).to_contain_text("kubectl port-forward")
+        expect(page.locator("#login a")).to_have_count(0)
+        expect(page.locator("#waiting")).to_contain_text(re.compile(r"100,00[12].*Of 100,003 items"))
+        expect(page.locator("#vacant .value")).to_have_text("1")
+        expect(page.locator("#health")).to_contain_text("Needs attention")
+        expect(page.locator("#workers-section")).to_be_hidden()
+        assert not re.search("models<|models&|backlog|host-1", page.content())
+        photograph(page, screenshots / "closed")
+
+    login = {"username": "quorate-viewer", "password": cluster.run("secret", "password", "viewer")}
+    with opened(browser, console, http_credentials=login) as page:
+        expect(page.locator("#roles")).to_contain_text(re.compile("Role 1.*Vacant"))
+        page.get_by_role("link", name="Log in").click()
+        expect(page.locator("#roles")).to_contain_text(re.compile("scheduler.*Vacant.*host-1.*not eligible"))
+        expect(page.locator("#login")).to_have_count(0)
+        items = page.locator("#pool-items tbody tr")
+
+        page.get_by_role("link", name="backlog").click()
+        expect(items).to_have_count(50)
+        page.get_by_role("link", name="Next page").click()
+        expect(items.first).to_contain_text("job-000050")
+        page.get_by_label("Search keys").fill("99999")
+        expect(items).to_have_text([re.compile("job-099999.*Waiting.*the pool has no worker")])
+
+        page.get_by_role("link", name=pool).click()
+        expect(items).to_have_count(3)
+        expect(items.nth(1)).to_contain_text(re.compile(f"good{MARKUP}.*Ready.*gpu{MARKUP}"))
+        expect(page.locator("#pool-workers")).to_contain_text(re.compile(f"gpu{MARKUP}.*kind={MARKUP}"))
+        page.get_by_label("State", exact=True).select_option(label="Not ready")
+        expect(items).to_contain_text([f"cannot read {MARKUP}", f"no worker has {MARKUP}"])
+        page.get_by_role("link", name="broken").click()
+        expect(page.locator("#pool-item")).to_contain_text(re.compile(f"Earlier owner.*gpu{MARKUP}.*never.*it has failed.*covers the last"))
+        expect(page.locator("main img")).to_have_count(0)
+        assert "private" not in page.content()
+        photograph(page, screenshots / "on-call")
+
+
 def old_peers(browser, stack, quorate, released, screenshots):
     cluster = Mixed(stack, {"a": quorate, "b": released, "c": released})
     transfer = [quorate, "leader", "transfer", "--to", "b", "--seeds", cluster.seeds, "--deadline-ms", f"{TIMEOUT_S}s"]
@@ -128,13 +177,17 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("quorate", help="the binary to test")
     parser.add_argument("released", help="the binary of the previous release")
+    parser.add_argument("python", help="a Python that has Quorate's client")
     parser.add_argument("screenshots", type=Path, help="the directory for the screenshots")
     arguments = parser.parse_args()
     chromium = shutil.which("chromium") or parser.error("chromium is not on PATH")
     arguments.screenshots.mkdir(parents=True, exist_ok=True)
     expect.set_options(timeout=TIMEOUT_S * 1000)
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu", "--no-proxy-server"])
+        flags = ["--disable-gpu", "--no-proxy-server", f"--host-resolver-rules=MAP {REMOTE_HOST} 127.0.0.1"]
+        browser = playwright.chromium.launch(executable_path=chromium, args=flags)
+        with ExitStack() as stack:
+            on_call(browser, stack, arguments.quorate, arguments.python, arguments.screenshots)
         with ExitStack() as stack:
             failures(browser, stack, arguments.quorate, arguments.screenshots)
         with ExitStack() as stack:

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "launcher"))
-from launcher import HOST, Cluster, fetch, free_port, on_loopback
+from launcher import ENVIRONMENT, HOST, Cluster, fetch, free_port, on_loopback
 
 TIMEOUT_S = 90
 
@@ -66,3 +66,25 @@ class Mixed:
             cluster.server, http = [binary, "serve"], f"{HOST}:{free_port()}"
             cluster.start(name, http=http)
             self.consoles[name] = f"http://{http}/"
+
+
+class Closed:
+    """Three replicas with a secret. Each console listens on loopback."""
+
+    def __init__(self, stack, quorate):
+        self.quorate = quorate
+        self.environment = ENVIRONMENT | {"QUORATE_SECRET": subprocess.check_output([quorate, "secret", "create", "-"], text=True)}
+        cluster = stack.enter_context(Cluster([quorate, "serve"], on_loopback("abc")))
+        self.environment["QUORATE_SEEDS"], self.consoles = cluster.seeds, {}
+        for name in cluster.members:
+            http = f"{HOST}:{free_port()}"
+            cluster.spawn(name, cluster.command(name, http=http), env=self.environment)
+            self.consoles[name] = f"http://{http}/"
+        self.cluster = cluster
+
+    def run(self, *arguments):
+        return subprocess.check_output([self.quorate, *arguments], env=self.environment, text=True).strip()
+
+    def as_user(self, login):
+        """The variables of a client with that built-in login."""
+        return ENVIRONMENT | {"QUORATE_SEEDS": self.cluster.seeds, "QUORATE_USER": self.run("secret", "login", login)}
