@@ -160,6 +160,11 @@ def on_call(browser, stack, quorate, python, screenshots):
         assert "private" not in page.content()
         photograph(page, screenshots / "on-call")
 
+    # As after a click on the browser's warning, which accepts only the certificate that it has shown.
+    client_port = f"https://{cluster.cluster.members['a'].address}/"
+    with opened(browser, client_port, http_credentials=login, ignore_https_errors=True) as page:
+        expect(page.locator("#roles")).to_contain_text("scheduler")
+
 
 def old_peers(browser, stack, quorate, released, screenshots):
     cluster = Mixed(stack, {"a": quorate, "b": released, "c": released})

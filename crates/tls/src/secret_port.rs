@@ -5,11 +5,13 @@
 //! - For any other host, the clients' CA of the first secret signs a certificate with that name. No password leads to
 //!   this CA, so a worker cannot impersonate the cluster to those who trust it.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use quorate_host::{Listener, ProvedLogin};
 use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
 use rustls::server::NoClientAuth;
@@ -31,6 +33,8 @@ use crate::secret::{Secret, Secrets};
 
 /// Clients keep this CA in files, so neither its key nor its name ever changes.
 const CA_KEY_LABEL: &str = "client port CA";
+/// A client chooses the host that it asks for, so the certificates that are kept need a bound.
+const SIGNED_MAX: usize = 256;
 
 /// The certificates of the clients' CAs in PEM, one for each secret.
 pub fn client_port_cas(secrets: &Secrets) -> Result<String, TlsError> {
@@ -59,6 +63,8 @@ struct Offers {
     clients_authority: Authority,
     /// By the login's host. Never empty.
     logins: Vec<(String, Offer)>,
+    /// What `clients_authority` has signed, by the hosts. A browser's user accepts one certificate, and not its CA.
+    signed: Mutex<HashMap<Vec<String>, Arc<ServerSide>>>,
 }
 
 /// The key of all certificates that this replica presents.
@@ -104,8 +110,7 @@ impl SecretPortTls {
         }
         let addresses = self.addresses.iter().chain(&hello.local).map(IpAddr::to_string);
         let hosts = hello.host.iter().cloned().chain(addresses).collect();
-        let side = offers.key.side(&offers.clients_authority, hosts, None)?;
-        Ok(Offer { side, login: None })
+        offers.for_hosts(hosts).map(Offer::from)
     }
 }
 
@@ -131,7 +136,21 @@ impl Offers {
             key,
             clients_authority: clients_authority(secrets.first())?,
             logins,
+            signed: Mutex::default(),
         })
+    }
+
+    fn for_hosts(&self, hosts: Vec<String>) -> Result<Arc<ServerSide>, rustls::Error> {
+        let mut signed = self.signed.lock();
+        if let Some(side) = signed.get(&hosts) {
+            return Ok(Arc::clone(side));
+        }
+        if signed.len() == SIGNED_MAX {
+            signed.clear();
+        }
+        let side = self.key.side(&self.clients_authority, hosts.clone(), None)?;
+        signed.insert(hosts, Arc::clone(&side));
+        Ok(side)
     }
 }
 

@@ -88,6 +88,18 @@ fn derivations_never_change() {
     assert_eq!(hex(&clients), "04468400945bb054b2");
 }
 
+#[test]
+fn a_host_keeps_its_certificate_and_many_hosts_take_bounded_memory() {
+    let offers = Offers::new(&secrets(OLD)).unwrap();
+    let of = |number: usize| offers.for_hosts(vec![format!("host-{number}")]).unwrap();
+    assert!(Arc::ptr_eq(&of(0), &of(0)));
+    assert!(!Arc::ptr_eq(&of(0), &of(1)));
+    for number in 0..=SIGNED_MAX {
+        of(number);
+    }
+    assert!(offers.signed.lock().len() <= SIGNED_MAX);
+}
+
 #[tokio::test]
 async fn a_password_logs_in_as_its_own_user_unless_it_only_checks() {
     let mut port = Port::new(&format!("{NEW} {OLD}")).await;
