@@ -218,7 +218,7 @@ pub(crate) async fn require_catalog_read(client: &Client) -> Result<(), Failure>
     Ok(())
 }
 
-pub(crate) fn one_database() -> v1::ListDatabasesRequest {
+fn one_database() -> v1::ListDatabasesRequest {
     v1::ListDatabasesRequest {
         page: Some(v1::Page {
             rows: 1,

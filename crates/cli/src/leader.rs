@@ -5,10 +5,11 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, Error, Leader, v1};
+use quorate_tls::BuiltInLogin;
 use quorate_types::NodeId;
 use serde::Serialize;
 
-use crate::connect::{ConnectionFlags, one_database};
+use crate::connect::ConnectionFlags;
 use crate::exit::Failure;
 use crate::leader_priorities::{self, LeaderPriorities};
 use crate::member_selector::select;
@@ -49,8 +50,12 @@ struct LeaderView {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
+    let has_login = arguments
+        .connection
+        .credentials(BuiltInLogin::Operator)?
+        .is_some();
     let leader = match arguments.command {
-        Command::Show => confirmed_leader(&client).await,
+        Command::Show => confirmed_leader(&client, has_login).await,
         Command::Transfer { to } => transfer(&client, to.as_deref()).await,
     };
     let members = client.members();
@@ -60,13 +65,13 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 /// Returns the leader, confirmed by a linearizable read, which only a leader with a majority can serve.
-async fn confirmed_leader(client: &Client) -> Result<Leader, Failure> {
+async fn confirmed_leader(client: &Client, has_login: bool) -> Result<Leader, Failure> {
     let cached = client.ready().await?;
-    match client.root().list_databases(one_database()).await {
+    // Every login may list the roles, and gets those that it may see.
+    match client.roles().list().await {
         Ok(_) => {}
-        // The caller may lack a login or the permission. These denials also need a recent contact with a majority.
-        Err(Error::Denied { message })
-            if message.contains("needs a login") || message.contains("grant-permission") => {}
+        // This denial also needs a recent contact with a majority.
+        Err(Error::Denied { .. }) if !has_login => {}
         Err(error @ Error::Unavailable { .. }) => {
             return Err(Failure::Unavailable(format!(
                 "no leader with a majority: {} claims to be the leader, but a read got no response \

@@ -175,6 +175,13 @@ async fn a_command_logs_in_with_the_secret_unless_it_has_a_user() {
     cluster.succeeds(&[&put(&[])[..], &["--user", operator.trim_end()]].concat());
     let error = cluster.fails(&[&put(&[])[..], &secret, &["--user", worker.trim_end()]].concat());
     assert!(error.contains("only a worker's rights"), "{error}");
+    let leader = cluster.succeeds(&words("leader show"));
+    for user in [&worker, &operator, &login("viewer")] {
+        assert_eq!(
+            cluster.succeeds(&["leader", "show", "--user", user.trim_end()]),
+            leader
+        );
+    }
     let password = run_quorate(&[&words("secret password worker")[..], &secret].concat()).out;
     assert_eq!(format!("quorate-worker:{password}"), worker);
     run_quorate(&words("secret login worker")).assert_failed(2, &[]);
