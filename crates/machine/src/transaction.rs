@@ -176,13 +176,17 @@ impl CheckedTxn {
             let change_set = state.coordinator.apply_to_pools(&self.items)?;
             return Ok((reply_without_writes(&state.kv, true), change_set));
         }
-        // The pools change in a copy, because the writes of keys can still be rejected.
-        let mut coordinator = state.coordinator.clone();
-        let change_set = coordinator.apply_to_pools(&self.items)?;
         let writes = KvCommand::Txn(KvTxn {
             success: self.writes.clone(),
             ..KvTxn::default()
         });
+        if self.items.is_empty() {
+            let (reply, _) = state.kv.apply(&mut state.coordinator.metadata, caller, &writes)?;
+            return Ok((reply.into(), None));
+        }
+        // The pools change in a copy, because the writes of keys can still be rejected.
+        let mut coordinator = state.coordinator.clone();
+        let change_set = coordinator.apply_to_pools(&self.items)?;
         let (reply, _) = state.kv.apply(&mut coordinator.metadata, caller, &writes)?;
         state.coordinator = coordinator;
         Ok((reply.into(), change_set))

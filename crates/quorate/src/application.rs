@@ -104,16 +104,16 @@ impl Application {
         clock: Arc<dyn Clock>,
         program: &Handle,
         mut routes: Routes,
-    ) -> (LeaderContext, Routes) {
+    ) -> (Arc<LeaderContext>, Routes) {
         let views = self.views.iter().map(|start| start(&store)).collect();
-        let context = LeaderContext {
+        let context = Arc::new(LeaderContext {
             store: store.clone(),
             views,
             pipeline: Arc::default(),
             reports,
             transaction_budget: self.transaction_budget,
             runtime: Handle::current(),
-        };
+        });
         self.supervise(&store, program);
         if self.has_leader_code() {
             tokio::spawn(leader_task::detect_stalls(context.clone(), program.clone()));

@@ -32,7 +32,6 @@ const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) type CallMark = Arc<dyn Fn(&mut Transaction<'_>) + Send + Sync>;
 
 /// What the leader's tasks and services share on one replica.
-#[derive(Clone)]
 pub(crate) struct LeaderContext {
     pub(crate) store: KeyStore,
     /// The revision that each view has reached.
@@ -47,10 +46,10 @@ pub(crate) struct LeaderContext {
 
 impl LeaderContext {
     /// `method` names the call or task in errors and metrics.
-    pub(crate) fn guard(&self, term: Term, method: &str) -> LeaderGuard {
+    pub(crate) fn guard(self: &Arc<Self>, term: Term, method: &str) -> LeaderGuard {
         LeaderGuard {
             term,
-            context: self.clone(),
+            context: Arc::clone(self),
             origin: Origin::new(method),
             was_unconfirmed: Arc::default(),
             call_mark: Weak::new(),
@@ -59,7 +58,7 @@ impl LeaderContext {
 
     /// Waits until this replica leads, and has applied everything that earlier leaders committed. Returns
     /// `None` once the replica has stopped.
-    pub(crate) async fn next_term(&self) -> Option<LeaderGuard> {
+    pub(crate) async fn next_term(self: &Arc<Self>) -> Option<LeaderGuard> {
         let mut leadership = self.store.replica.leadership();
         let serving = self
             .store
@@ -74,7 +73,7 @@ impl LeaderContext {
 #[derive(Clone)]
 pub struct LeaderGuard {
     term: Term,
-    context: LeaderContext,
+    context: Arc<LeaderContext>,
     origin: Arc<Origin>,
     was_unconfirmed: Arc<AtomicBool>,
     /// Set for a call with a request id, until it ends. A guard can outlive its call in a spawned task.

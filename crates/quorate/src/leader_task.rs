@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -34,7 +35,7 @@ pub(crate) fn name_of<F>() -> &'static str {
 
 /// Runs `task` in each term of this replica, until the replica stops.
 pub(crate) async fn lead<F>(
-    context: &LeaderContext,
+    context: &Arc<LeaderContext>,
     name: &'static str,
     mut task: impl FnMut(LeaderGuard) -> F,
 ) where
@@ -52,7 +53,7 @@ pub(crate) async fn lead<F>(
 }
 
 async fn run_until_done<F>(
-    context: &LeaderContext,
+    context: &Arc<LeaderContext>,
     guard: &LeaderGuard,
     record: &mut TaskRecord<'_>,
     task: &mut impl FnMut(LeaderGuard) -> F,
@@ -111,7 +112,7 @@ fn pause_after(failures: u32) -> Duration {
 
 /// Records that the program's runtime or a view is stuck. Raft has its own threads, so it would keep such a leader
 /// for ever.
-pub(crate) async fn detect_stalls(context: LeaderContext, program: Handle) {
+pub(crate) async fn detect_stalls(context: Arc<LeaderContext>, program: Handle) {
     // The limit doubles, because a cause that all replicas share would otherwise end every term after a few seconds.
     // It stays up for a while, because a resent call brings its cause back.
     let (mut limit, mut last_stall) = (STALL_TIMEOUT, Instant::now());

@@ -1,6 +1,7 @@
 //! The task that owns a running replica and its threads. It stops all of it, also if the program drops its handle.
 
 use quorate_replica::MemberConfig;
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -13,7 +14,7 @@ use crate::startup::{RunningReplica, StartOptions};
 use crate::threads::Threads;
 
 pub(crate) struct Instance {
-    pub(crate) context: LeaderContext,
+    pub(crate) context: Arc<LeaderContext>,
     pub(crate) handle: caller::Handle,
     pub(crate) own_config: MemberConfig,
     pub(crate) http_address: Option<String>,

@@ -86,7 +86,7 @@ pub(crate) struct StartOptions {
 
 pub(crate) struct RunningReplica {
     pub(crate) replica: Replica,
-    pub(crate) context: LeaderContext,
+    pub(crate) context: Arc<LeaderContext>,
     pub(crate) server: Server,
     pub(crate) forwarder: Forwarder,
     pub(crate) own_config: MemberConfig,

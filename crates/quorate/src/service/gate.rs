@@ -34,7 +34,7 @@ use crate::store::snapshot::Snapshot;
 
 #[derive(Clone)]
 pub(crate) struct Gate {
-    context: LeaderContext,
+    context: Arc<LeaderContext>,
     authorizer: Arc<EtcdAuthorizer>,
     request_bytes_max: usize,
     program: Handle,
@@ -58,7 +58,7 @@ enum Admission {
 
 impl Gate {
     pub(crate) fn new(
-        context: LeaderContext,
+        context: Arc<LeaderContext>,
         authorizer: Arc<EtcdAuthorizer>,
         program: Handle,
         request_bytes_max: usize,

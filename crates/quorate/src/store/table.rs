@@ -89,7 +89,8 @@ impl<T> Table<T> {
     }
 
     pub(crate) fn stored_key(self, key: &str) -> String {
-        self.prefix.concat() + key
+        let [first, second, third] = self.prefix;
+        [first, second, third, key].concat()
     }
 
     /// The key within this table, or `None` if `stored_key` is outside it.

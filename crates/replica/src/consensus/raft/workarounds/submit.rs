@@ -34,10 +34,11 @@ pub(crate) enum SubmitOutcome {
 /// Hands `entries` to Raft and waits until Raft has appended or rejected them, but not for the commit.
 pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> SubmitOutcome {
     let entries: Vec<_> = entries.into_iter().map(CommandBytes).collect();
+    let count = entries.len();
     let Ok(results) = raft.client_write_many(entries, WriteOption::default()).await else {
         return SubmitOutcome::Stopped;
     };
-    outcome_of(raft, results).await
+    outcome_of(raft, results, count).await
 }
 
 /// Like [`submit`], for one entry that only `leader` may append. openraft compares its vote in the step that
@@ -58,12 +59,13 @@ pub(crate) async fn submit_as(
         let written = result.await.map_err(|_| Fatal::Stopped)?;
         Ok(written.map(Into::into))
     };
-    outcome_of(raft, result.into_stream().boxed()).await
+    outcome_of(raft, result.into_stream().boxed(), 1).await
 }
 
 async fn outcome_of(
     raft: &Raft,
     results: BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>>,
+    count: usize,
 ) -> SubmitOutcome {
     // openraft handles messages in order and rejects at once, so a rejection has arrived by the time the next
     // message is handled. If it stops meanwhile, the results report that.
@@ -79,16 +81,18 @@ async fn outcome_of(
     match rejection {
         Some(ForwardReason::LeaseExpired) => SubmitOutcome::NoQuorum,
         Some(_) => SubmitOutcome::NotLeader,
-        None => SubmitOutcome::Appended(grouped(results)),
+        None => SubmitOutcome::Appended(grouped(results, count)),
     }
 }
 
-/// Groups the ready results. Unlike openraft's stream, this one may be polled after its end.
+/// Groups the ready results of `count` entries. Unlike openraft's stream, this one may be polled after its end.
 fn grouped(
     results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>> + Send + 'static,
+    count: usize,
 ) -> EntryResults {
     let applied = results.map(|result| Some(result.ok()?.ok()?.response));
-    applied.ready_chunks(RESULTS_MAX).boxed()
+    // Each group allocates room for its largest size.
+    applied.ready_chunks(count.clamp(1, RESULTS_MAX)).boxed()
 }
 
 #[cfg(test)]
@@ -100,10 +104,11 @@ mod tests {
     #[tokio::test]
     async fn results_can_be_polled_after_their_end() {
         // The results that openraft returns when it has stopped.
-        let mut results = grouped(stream::unfold(Some(()), |left| async move {
+        let stopped = stream::unfold(Some(()), |left| async move {
             left?;
             Some((Err(Fatal::Stopped), None))
-        }));
+        });
+        let mut results = grouped(stopped, 2);
         assert!(matches!(results.next().await.as_deref(), Some([None])));
         for _ in 0..3 {
             assert!(results.next().await.is_none());
