@@ -65,6 +65,12 @@ pub(crate) enum Admission {
 }
 
 /// The registered clients and their cached results.
+///
+/// # Invariants
+///
+/// - A request is executed only if it is at or above its client's floor, and has no cached result.
+/// - An id is registered or evicted, and never both.
+/// - `result_count`, `result_bytes` and `digest` are sums over the maps.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clients {
     clients: OrdMap<ClientId, Arc<Client>>,
@@ -156,6 +162,7 @@ impl Clients {
                 self.subtract_digest(result_digest(id, *sequence, result));
                 self.result_bytes -= result.len();
             }
+            debug_assert!(!self.evicted_ids.contains_key(&id));
             self.record_eviction(id);
             count += 1;
         }
@@ -221,6 +228,9 @@ impl Clients {
     /// Caches the result of an executed request. Does nothing if the request evicted its own client.
     pub(crate) fn cache_result(&mut self, request: &RequestId, result: Bytes, log_time: LogTime) {
         self.touch(request, log_time);
+        debug_assert!(self.get(request.client).is_none_or(|client| {
+            client.floor <= request.sequence && !client.results.contains_key(&request.sequence)
+        }));
         self.insert_result(request.client, request.sequence, result);
     }
 

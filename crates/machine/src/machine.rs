@@ -32,6 +32,12 @@ use crate::state::State;
 const INLINE_ENTRY_BYTES_MAX: usize = 1024 * 1024;
 
 /// The state machine of one replica.
+///
+/// # Invariants
+///
+/// - Entries are applied in the order of their indexes, and none is skipped.
+/// - A rejected command changes nothing. Only the log's position and time, and the client's cached result, advance.
+/// - A command's change set has the metadata's new revision.
 #[derive(Debug, Clone)]
 pub struct Machine {
     state: State,
@@ -268,13 +274,24 @@ impl Machine {
         if needs > has && !matches!(entry.command, Command::MarkRestored { .. }) {
             return rejected(Rejection::FeatureLevel { needs, has });
         }
+        let digest_before = cfg!(debug_assertions).then(|| self.digest());
         match dispatch::execute(&mut self.state, None, &entry.command) {
-            Ok((reply, change_set)) => ApplyResult {
-                outcome: Ok(reply),
-                change_set,
-                replayed: false,
-            },
-            Err(rejection) => rejected(rejection),
+            Ok((reply, change_set)) => {
+                debug_assert!(
+                    change_set
+                        .as_ref()
+                        .is_none_or(|set| set.revision == self.revision())
+                );
+                ApplyResult {
+                    outcome: Ok(reply),
+                    change_set,
+                    replayed: false,
+                }
+            }
+            Err(rejection) => {
+                debug_assert_eq!(digest_before, Some(self.digest()), "{rejection}");
+                rejected(rejection)
+            }
         }
     }
 }

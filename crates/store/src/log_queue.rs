@@ -61,6 +61,10 @@ pub(crate) enum WriterAction {
     Stop,
 }
 
+/// # Invariants
+///
+/// - The writes are queued in the order of their sequence numbers, and none is above `sequence`.
+/// - At most one batch is in flight, so `queue_bytes` is 0 whenever the writer finds the queue empty.
 struct State {
     view: LogView,
     queue: VecDeque<Job>,
@@ -153,6 +157,7 @@ impl LogQueue {
                 state.queue_deferred_vote();
                 state.sequence = sequence;
                 state.queue_write(write, done);
+                state.view.debug_check();
                 drop(state);
                 self.wake_writer();
             }
@@ -270,11 +275,14 @@ impl LogQueue {
         let (mut callbacks, mut entries, mut sequence) = (Vec::new(), 0, 0);
         for request in writes {
             entries += request.write.as_ref().map_or(0, LogWrite::entries);
+            debug_assert!(sequence <= request.sequence);
             sequence = request.sequence;
             callbacks.push(request.done);
         }
         let mut state = self.lock();
+        debug_assert!(sequence <= state.sequence);
         state.view.mark_durable(sequence);
+        state.view.debug_check();
         state.queue_bytes -= batch.bytes;
         state.in_flight_since = None;
         state.log_bytes = log_bytes;
@@ -394,6 +402,7 @@ impl State {
             self.queue_deferred_vote();
         }
         if self.queue.is_empty() {
+            debug_assert_eq!(self.queue_bytes, 0);
             return self.closing.then(|| WriterAction::Close(self.committed.take()));
         }
         let mut batch = Batch {

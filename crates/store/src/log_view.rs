@@ -71,6 +71,12 @@ struct TailEntry {
 }
 
 /// The log's state and its tail. An entry leaves the tail only if it is durable and the tail is too large.
+///
+/// # Invariants
+///
+/// - The tail is a suffix of the log: it has no gap, ends at `state.last`, and holds no purged entry.
+/// - Its entries are in the order in which their writes were queued, so the durable ones come first.
+/// - `tail_bytes` is the size of the tail.
 #[derive(Debug, Clone)]
 pub(crate) struct LogView {
     state: LogState,
@@ -265,6 +271,19 @@ impl LogView {
     pub(crate) fn mark_durable(&mut self, sequence: u64) {
         self.durable_sequence = self.durable_sequence.max(sequence);
         self.evict();
+    }
+
+    /// Checks the invariants at the tail's ends, in debug builds.
+    pub(crate) fn debug_check(&self) {
+        debug_assert_eq!(self.tail.is_empty(), self.tail_bytes == 0);
+        let Some((oldest, newest)) = self.tail.front().zip(self.tail.back()) else {
+            return;
+        };
+        let (first, last) = (oldest.entry.position, newest.entry.position);
+        debug_assert_eq!(Some(last), self.state.last);
+        debug_assert_eq!(offset(first.index.0, last.index.0) + 1, self.tail.len());
+        debug_assert!(self.state.purged.is_none_or(|purged| purged.index < first.index));
+        debug_assert!(oldest.sequence <= newest.sequence);
     }
 
     fn is_empty(&self) -> bool {

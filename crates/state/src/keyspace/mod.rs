@@ -33,6 +33,12 @@ use storage::{Put, RowStorage, ScannedKey, SharedRows, without_prefix};
 use crate::scope::Scope;
 
 /// The rows, revision, history and digest of one keyspace.
+///
+/// # Invariants
+///
+/// - Each change of a revision replaces a row of that revision or an earlier one, and writes a row of that revision.
+/// - The history's floor never falls, and is at most the next revision.
+/// - `digest` and `bytes` are the sums over all rows. [`Self::recomputed_digest`] checks the former.
 #[derive(Debug, Clone)]
 pub struct Keyspace<S = PackedRows> {
     tag: KeyspaceTag,
@@ -169,6 +175,13 @@ impl<S: RowStorage> Keyspace<S> {
             return None;
         }
         self.revision = self.revision.next();
+        debug_assert!(self.history.floor() <= self.revision);
+        debug_assert!(changes.iter().all(|Change { before, after, .. }| {
+            before
+                .as_ref()
+                .is_none_or(|row| row.mod_revision <= self.revision)
+                && after.as_ref().is_none_or(|row| row.mod_revision == self.revision)
+        }));
         let set = Arc::new(ChangeSet {
             revision: self.revision,
             changes: changes.into(),
@@ -185,6 +198,7 @@ impl<S: RowStorage> Keyspace<S> {
     /// Raises the history's floor (its oldest revision), and keeps older change sets in memory. `changes` and
     /// `bytes` are the totals of the change sets between the old and the new floor.
     pub fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
+        debug_assert!((self.history.floor()..=self.revision.next()).contains(&floor));
         self.history.raise_floor(floor, changes, bytes);
     }
 
@@ -308,6 +322,9 @@ impl Keyspace<SharedRows> {
         // Look up a single key directly, the common case: a range would seek and allocate for both ends.
         let (single, range) = match bounds {
             (Bound::Included(first), Bound::Included(last)) if first == last => {
+                (self.rows.get_key_value(first), None)
+            }
+            (Bound::Included(first), Bound::Excluded([before_end @ .., 0])) if first == before_end => {
                 (self.rows.get_key_value(first), None)
             }
             _ => (None, Some(self.rows.range::<_, [u8]>(bounds))),

@@ -16,6 +16,9 @@ const CHUNKS_BEHIND_MAX: usize = 2;
 /// Bounds the number of entries, each of which takes memory however small it is.
 const SNAPSHOTS_BEHIND_MAX: usize = 10;
 
+/// # Invariant
+///
+/// No purge passes the newest snapshot, because a restart needs every entry after it.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     keep: u64,
@@ -68,7 +71,9 @@ impl Retention {
     /// The purge that is due if no peer is catching up.
     pub(super) fn ordinary_purge(&self) -> Option<u64> {
         let by_bytes = self.chunk_ends.get(1).min(self.snapshots.front());
-        by_bytes.copied().max(self.purge_by_entries)
+        let purge = by_bytes.copied().max(self.purge_by_entries);
+        debug_assert!(purge <= self.snapshots.front().copied());
+        purge
     }
 
     /// The purge that waits for no peer.
