@@ -3,9 +3,11 @@ use std::fs;
 use parking_lot::Mutex;
 use quorate_host::{Handshake, Network, Stream, Tcp};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
 use super::*;
 use crate::certificate::common_name;
+use crate::established::CLOSE_WITHIN;
 use crate::{ClientFiles, ClientTls, PasswordUse, UNKNOWN_PASSWORD, password_network};
 
 const OLD: &str = "0123456789abcdef0123456789abcdef";
@@ -155,7 +157,12 @@ async fn removing_a_secret_ends_only_its_own_connections() {
         connections.push(port.connect(&*network, "a:1").await.unwrap());
     }
     port.tls.replace(&secrets(NEW)).unwrap();
+    tokio::time::pause();
+    let wait = CLOSE_WITHIN * 2;
+    let removed = timeout(wait, connections[0].1.read_u8()).await;
+    assert!(removed.expect("the connection ends").is_err());
     assert!(connections[0].1.write_all(b"x").await.is_err());
+    assert!(timeout(wait, connections[1].1.read_u8()).await.is_err());
     connections[1].1.write_all(b"x").await.unwrap();
 }
 
