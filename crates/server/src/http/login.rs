@@ -14,7 +14,6 @@ use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use quorate_host::{Connection, Encrypted};
 
-use super::{TEXT, respond};
 use crate::access::Viewer;
 use crate::environment::Environment;
 
@@ -51,17 +50,17 @@ pub(super) async fn require(
     match request.extensions().get::<Viewer>() {
         Some(_) => next.run(request).await,
         None if environment.logins.is_some() => refusal(&request),
-        None => respond(StatusCode::NOT_FOUND, TEXT, NO_LOGINS.to_owned()),
+        None => (StatusCode::NOT_FOUND, NO_LOGINS).into_response(),
     }
 }
 
 /// Never asks for a password that would travel in the clear.
 fn refusal(request: &Request) -> Response {
     if !is_private(request) {
-        return respond(StatusCode::FORBIDDEN, TEXT, NEEDS_PRIVATE_PATH.to_owned());
+        return (StatusCode::FORBIDDEN, NEEDS_PRIVATE_PATH).into_response();
     }
-    let response = respond(StatusCode::UNAUTHORIZED, TEXT, NEEDS_LOGIN.to_owned());
-    ([(WWW_AUTHENTICATE, CHALLENGE)], response).into_response()
+    let challenge = [(WWW_AUTHENTICATE, CHALLENGE)];
+    (StatusCode::UNAUTHORIZED, challenge, NEEDS_LOGIN).into_response()
 }
 
 fn is_private(request: &Request) -> bool {
