@@ -66,6 +66,19 @@ func (c Config) isBuiltIn() bool {
 	return c.User == "quorate-worker" || c.User == "quorate-operator" || c.User == "quorate-viewer"
 }
 
+var (
+	almostBuiltInUser = regexp.MustCompile(`(?i)^\s*(quorate.*|worker|operator|viewer)\s*$`)
+	builtInPassword   = regexp.MustCompile(`^[0-9a-f]{64}$`)
+
+	errMistypedBuiltIn = errors.New("this looks like a built-in password, and would travel in the clear; the built-in users are quorate-worker, " +
+		"quorate-operator and quorate-viewer, and a stored user needs the cluster's CA")
+)
+
+// isMistypedBuiltIn is true for what looks like a built-in password with a name such as worker or quorate_worker.
+func isMistypedBuiltIn(user, password string) bool {
+	return almostBuiltInUser.MatchString(user) && builtInPassword.MatchString(password)
+}
+
 // rejection says that the cluster does not accept the password, and what to do.
 func (c Config) rejection() string {
 	remedy := "a stored user needs its current password, and authentication must be on"

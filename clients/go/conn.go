@@ -52,13 +52,17 @@ func NewConn(config Config) (*Conn, error) {
 }
 
 func newConn(config Config, transport credentials.TransportCredentials) (*Conn, error) {
-	seeds, err := parseSeeds(config.Seeds, transport.Info().SecurityProtocol == "tls")
+	hasTLS := transport.Info().SecurityProtocol == "tls"
+	seeds, err := parseSeeds(config.Seeds, hasTLS)
 	if err != nil {
 		return nil, err
 	}
 	password, err := config.password()
 	if err != nil {
 		return nil, err
+	}
+	if !hasTLS && !asksForPlaintext(config.Seeds) && isMistypedBuiltIn(config.User, password) {
+		return nil, errMistypedBuiltIn
 	}
 	options := append([]grpc.DialOption{
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(responseBytesMax)),

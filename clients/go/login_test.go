@@ -117,3 +117,24 @@ func TestABuiltInLoginTakesANewPasswordBeforeARejection(t *testing.T) {
 	}
 	equal(t, f.logIn("new", "new"), codes.OK)
 }
+
+func TestBuiltInPasswordWithMistypedNameDoesNotTravel(t *testing.T) {
+	builtIn := strings.Repeat("0f", 32)
+	for _, test := range []struct {
+		seed, user, password string
+		want                 error
+	}{
+		{"127.0.0.1:1", "worker", builtIn, errMistypedBuiltIn},
+		{"127.0.0.1:1", "Quorate_worker", builtIn, errMistypedBuiltIn},
+		{"127.0.0.1:1", "quorate-worker", builtIn, nil},
+		{"127.0.0.1:1", "worker", "a stored user's", nil},
+		{"127.0.0.1:1", "billing", builtIn, nil},
+		{"http://127.0.0.1:1", "worker", builtIn, nil},
+	} {
+		conn, err := NewConn(Config{Seeds: []string{test.seed}, User: test.user, Password: test.password})
+		equal(t, err, test.want)
+		if err == nil {
+			conn.Close()
+		}
+	}
+}

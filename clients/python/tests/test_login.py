@@ -11,7 +11,7 @@ from grpc import StatusCode as Code
 from grpc.aio import AioRpcError
 from quorate_login.login_pb2 import AuthenticateRequest, AuthenticateResponse
 
-from quorate_worker import Login, login
+from quorate_worker import LeaderChannel, Login, login
 from quorate_worker.errors import rpc_error
 from quorate_worker.login import Token
 
@@ -54,6 +54,18 @@ def test_a_built_in_password_in_place_of_its_file_is_not_shown(name: str) -> Non
     with pytest.raises(ValueError, match="looks like a password") as raised:
         Login("quorate-worker", password_file=name.format(password))
     assert password not in str(raised.value)
+
+
+def test_a_built_in_password_with_a_mistyped_name_does_not_travel() -> None:
+    async def connect(seed: str, user: str, password: str = "0f" * 32) -> None:
+        await LeaderChannel(seed, login=Login(user, password)).close()
+
+    for user in ("worker", "Quorate_worker"):
+        with pytest.raises(ValueError, match="would travel in the clear"):
+            asyncio.run(connect("127.0.0.1:1", user))
+    asyncio.run(connect("127.0.0.1:1", "worker", "a stored user's"))
+    asyncio.run(connect("127.0.0.1:1", "billing"))
+    asyncio.run(connect("http://127.0.0.1:1", "worker"))
 
 
 def test_a_running_client_waits_for_the_file_and_backs_off(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:

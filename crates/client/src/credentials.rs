@@ -13,6 +13,7 @@ use crate::error::Error;
 
 const USER_VARIABLE: &str = "QUORATE_USER";
 const PASSWORD_FILE_VARIABLE: &str = "QUORATE_PASSWORD_FILE";
+const BUILT_IN_PASSWORD_DIGITS: usize = 64;
 
 /// The name and password of an etcd user, for [`Builder::credentials`](crate::Builder::credentials).
 #[derive(Clone, Eq)]
@@ -120,6 +121,25 @@ impl Credentials {
     #[must_use]
     pub fn is_built_in(&self) -> bool {
         BuiltInLogin::named(&self.name).is_some()
+    }
+
+    /// Fails for what looks like a built-in password with a mistyped name, such as `worker` or `quorate_worker`.
+    pub(crate) fn refuse_mistyped_built_in(&self) -> Result<(), Error> {
+        let name = self.name.trim().to_lowercase();
+        let is_alike =
+            name.starts_with("quorate") || BuiltInLogin::named(&format!("quorate-{name}")).is_some();
+        let is_hex = self
+            .password
+            .bytes()
+            .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+        if is_alike && is_hex && self.password.len() == BUILT_IN_PASSWORD_DIGITS {
+            return Err(Error::invalid(
+                "user",
+                "this looks like a built-in password, and would travel in the clear; the built-in users are quorate-worker, \
+                 quorate-operator and quorate-viewer, and a stored user needs the cluster's CA",
+            ));
+        }
+        Ok(())
     }
 
     /// Says that the cluster does not accept the password, and what to do.

@@ -48,6 +48,8 @@ class LeaderChannel(grpc.aio.Channel):
                 log.warning("a seed has http://, so the password travels in the clear")
             elif login.user in BUILT_IN_LOGINS:
                 transport = PasswordTls(login)
+            else:
+                login._refuse_mistyped_built_in()
         self._token = Token(login) if login and not isinstance(transport, PasswordTls) else None
         self._topology = Topology(parse_seeds(seeds, has_tls=transport is not None), transport, options)
         self._renewing = asyncio.create_task(self._token.keep_fresh(self._topology)) if self._token else None

@@ -9,6 +9,8 @@ from pathlib import Path
 import grpc
 
 BUILT_IN_LOGINS = ("quorate-worker", "quorate-operator", "quorate-viewer")
+ALMOST_BUILT_IN_USER = re.compile(r"quorate.*|worker|operator|viewer", re.IGNORECASE)
+BUILT_IN_PASSWORD = re.compile(r"[0-9a-f]{64}")
 # A secret, a built-in password or a whole login, in letters and digits or in base64.
 MISPLACED_PASSWORD = re.compile(r"(^|:|\s)([0-9A-Za-z]{32,}|[0-9A-Za-z+/]{32,}=+)\s*$")
 
@@ -57,6 +59,14 @@ class Login:
         if self.password_file:
             return read_text(self.password_file).rstrip("\r\n")
         return self.password
+
+    def _refuse_mistyped_built_in(self) -> None:
+        """Fails for what looks like a built-in password with a name such as `worker` or `quorate_worker`."""
+        if ALMOST_BUILT_IN_USER.fullmatch(self.user.strip()) and BUILT_IN_PASSWORD.fullmatch(self.current_password()):
+            raise ValueError(
+                "this looks like a built-in password, and would travel in the clear; the built-in users are quorate-worker, "
+                "quorate-operator and quorate-viewer, and a stored user needs the cluster's CA"
+            )
 
     def _rejection(self) -> str:
         """Says that the cluster does not accept the password, and what to do."""

@@ -184,6 +184,15 @@ async fn a_command_logs_in_with_the_secret_unless_it_has_a_user() {
     }
     let password = run_quorate(&[&words("secret password worker")[..], &secret].concat()).out;
     assert_eq!(format!("quorate-worker:{password}"), worker);
+    for (name, password, want) in [
+        ("worker", password.trim_end(), "would travel in the clear"),
+        ("Quorate_worker", password.trim_end(), "would travel in the clear"),
+        ("worker", "a stored user's", "wrong user name or password"),
+        ("billing", password.trim_end(), "wrong user name or password"),
+    ] {
+        let error = run(cluster.command(&["status", "--user", &format!("{name}:{password}")])).err;
+        assert!(error.contains(want), "{name}: {error}");
+    }
     run_quorate(&words("secret login worker")).assert_failed(2, &[]);
     let status = cluster.succeeds(&[&["status"][..], &secret].concat());
     assert!(status.contains("\nsecrets  all replicas: only "), "{status}");

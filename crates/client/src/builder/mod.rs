@@ -138,6 +138,8 @@ impl Builder {
             Some(credentials) => {
                 if asks_for_plaintext && tls.is_none() {
                     tracing::warn!("a seed has http://, so the password travels in the clear");
+                } else if tls.is_none() {
+                    credentials.refuse_mistyped_built_in()?;
                 }
                 Authentication::Token(Arc::new(Login::new(credentials)))
             }
