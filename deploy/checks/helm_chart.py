@@ -220,7 +220,7 @@ def stable_render() -> Iterator[str]:
 def printed_secrets(binary: str) -> Iterator[str]:
     """The script gives workers the login that the binary derives, from a new secret and from a list."""
     with tempfile.NamedTemporaryFile("w") as file:
-        print(f"{'a' * 32}\r\n{'b' * 32}", file=file, flush=True)
+        print(f"{'0123456789abcdef' * 2}\r\n{'fedcba9876543210' * 2}", file=file, flush=True)
         for arguments, count in (([], 1), ([file.name], 2)):
             objects = parse(subprocess.check_output(["deploy/kubernetes/secrets", "quorate", *arguments], text=True))
             data = {key: base64.b64decode(value).decode() for each in objects for key, value in each["data"].items()}

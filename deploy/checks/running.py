@@ -4,6 +4,7 @@ Promises: replicas run on addresses of their own in 127.0.0.0/8, so that they ta
 process at the latest. Left out on purpose: containers, DNS; see README.md for what was run there.
 """
 
+import contextlib
 import os
 import random
 import re
@@ -145,8 +146,9 @@ def group(report, binary, what, environments, health, metrics, directory):
             report.check(subprocess.run(command).returncode == 0, f"{what}: the health check of a ready replica fails")
         have = proxy_metrics(binary, f"{net}.200", replicas[0].address)
         for replica in replicas:
-            # A gRPC method has series from its first call on.
-            urllib.request.urlopen(f"http://{replica.address}:2379/v3/maintenance/status", b"{}", timeout=30).close()
+            # A gRPC method has series from its first call on, also if that call is denied for its lack of a login.
+            with contextlib.suppress(urllib.error.HTTPError):
+                urllib.request.urlopen(f"http://{replica.address}:2379/v3/maintenance/status", b"{}", timeout=30).close()
             have |= exposed(replica.get("/metrics")[1])
         for where, names in metrics.items():
             # These exist only during a problem; the CLI's and the embedding tests check them.
